@@ -1,10 +1,10 @@
-//! Compressed batches of one connection, of which the broker inspects samples.
+//! Compressed batches of one connection, which the broker decompresses and validates.
 
 use crate::{TOPIC, bench, machine, requests};
 use millstream::batch::{Builder, Codec};
 use millstream::types::{LeaderEpoch, Offset, Timestamp};
 
-/// The requests of one turn. All counted turns together span a whole number of sampling intervals.
+/// The requests of one turn.
 const REQUESTS: usize = 28;
 
 /// A hundred JSON records, 16 KB before compression.

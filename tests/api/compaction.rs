@@ -284,9 +284,14 @@ fn an_offset_delta_outside_its_batch_does_not_stop_compaction() {
         offset_delta: 5,
         ..record.unwrap().unwrap()
     };
-    // Apache Kafka accepts it too.
-    let header = Header::read(&valid).unwrap();
-    client.append(&topic, 0, batch::thin(&header, &[outside], None));
+    client.append(&topic, 0, valid.clone());
+    let segment = broker.partition(&topic, 0).join(format!("{:020}.log", 0));
+    broker.stop();
+    // Apache Kafka and earlier releases accept such a batch from a producer.
+    let header = Header::read(&fs::read(&segment).unwrap()).unwrap();
+    fs::write(&segment, batch::thin(&header, &[outside], None)).unwrap();
+    let broker = Broker::start(&directory, &["num.shards=1", EAGER]);
+    let mut client = broker.client();
     for _ in 0..100 {
         client.append(&topic, 0, keyed());
     }

@@ -4,7 +4,7 @@
 mod compressed;
 mod late_starts;
 
-use crate::broker::{self, Broker, Directory, Topic};
+use crate::broker::{self, Topic};
 use crate::client::Client;
 use crate::records::{
     batch, batch_at, batch_in, builder, changed, headers, large, now_ms, put, values,
@@ -300,13 +300,8 @@ fn a_plain_record_of_a_wrong_length_is_an_invalid_record() {
     }
 }
 
-fn assert_unknown_error_if_compacted(name: &str, set: Vec<u8>) {
-    let error = refused(name, 13, &[("cleanup.policy", "compact")], set).error_code;
-    assert_eq!(error, ErrorCode::UNKNOWN_SERVER_ERROR, "{name}");
-}
-
 #[test]
-fn what_does_not_inflate_is_an_unknown_error_where_records_are_looked_at() {
+fn what_does_not_inflate_is_an_unknown_error() {
     for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
         let set = changed(batch_in(codec, &["abcabcabc"]), |batch| {
             for byte in &mut batch[HEADER_BYTES..] {
@@ -314,18 +309,24 @@ fn what_does_not_inflate_is_an_unknown_error_where_records_are_looked_at() {
             }
         });
         let name = format!("check-inflate-{}", codec.name());
-        assert_unknown_error_if_compacted(&name, set);
+        assert_eq!(code(&name, set), ErrorCode::UNKNOWN_SERVER_ERROR, "{name}");
     }
 }
 
 #[test]
-fn compressed_offsets_out_of_order_are_an_unknown_error_where_records_are_looked_at() {
-    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+fn offsets_out_of_order_are_an_unknown_error() {
+    for codec in [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ] {
         // attributes, time delta, offset delta 1 (zigzag 2) where 0 belongs
         let body = [0, 0, 2, 2, b'k', 2, b'v', 0];
         let set = with_body(codec, body.len() as i32, &body);
         let name = format!("check-deltas-{}", codec.name());
-        assert_unknown_error_if_compacted(&name, set);
+        assert_eq!(code(&name, set), ErrorCode::UNKNOWN_SERVER_ERROR, "{name}");
     }
 }
 
@@ -339,37 +340,7 @@ fn a_batch_larger_than_a_segment_is_refused() {
     assert_eq!(response.error_code, ErrorCode::RECORD_LIST_TOO_LARGE);
 }
 
-#[test]
-fn with_full_validation_compressed_records_are_looked_at_everywhere() {
-    let directory = Directory::new();
-    let settings = ["num.shards=1", "millstream.produce.validation=records"];
-    let broker = Broker::start(&directory, &settings);
-    let topic = broker.topic("t", 1);
-    let mut client = broker.client();
-    let undecodable = changed(batch_in(Codec::Gzip, &["abcabcabc"]), |batch| {
-        batch[HEADER_BYTES..].fill(0xff);
-    });
-    let response = client.produce(&topic, 0, undecodable);
-    assert_eq!(response.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
-    let late = batch_at(Codec::Zstd, &[now_ms(), now_ms() + 7_200_000]);
-    let response = client.produce(&topic, 0, late);
-    assert_eq!(response.error_code, ErrorCode::INVALID_TIMESTAMP);
-    assert_eq!(response.record_errors[0].batch_index, 1);
-    for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-        client.append(&topic, 0, batch_in(codec, &["a", "b"]));
-    }
-    assert_eq!(client.fetch(&topic, 0, 0).response.high_watermark, 8);
-    broker.stop();
-}
-
 // -- what is taken
-
-#[test]
-fn plain_records_keep_wrong_offset_deltas() {
-    let body = [0, 0, 10, 2, b'k', 2, b'v', 0];
-    let (mut client, topic) = taken("taken-deltas", with_body(Codec::None, 8, &body));
-    assert_eq!(client.fetch(&topic, 0, 0).response.high_watermark, 1);
-}
 
 #[test]
 fn bits_without_a_meaning_are_kept() {

@@ -8,7 +8,7 @@ use super::open_push::PushSession;
 use super::share_sessions::ShareSessions;
 use super::throttle::QuotaCache;
 use crate::cost::ClientMemory;
-use crate::mail::{ConnectionChecks, FaultyClients, Pulse};
+use crate::mail::Pulse;
 use crate::metrics::{Activity, FETCH_OF_FOLLOWER};
 use crate::quota::UsedUp;
 use crate::security::{Principal, host_address};
@@ -81,9 +81,6 @@ pub struct Session {
     /// The latest heartbeat or status that another node has sent over it.
     pub(crate) pulse: Option<Box<Pulse>>,
     pub(crate) client_memory: ClientMemory,
-    /// The broker's, until [`Session::checks`] takes it.
-    pub(crate) faulty_clients: Option<Arc<FaultyClients>>,
-    checks: Option<Arc<ConnectionChecks>>,
 }
 
 impl Session {
@@ -110,8 +107,6 @@ impl Session {
             activity: Activity::default(),
             pulse: None,
             client_memory: ClientMemory::default(),
-            faulty_clients: None,
-            checks: None,
             login: Login::NOT_REQUIRED,
             caller: Caller::new(Principal::anonymous()),
         }
@@ -138,17 +133,6 @@ impl Session {
     /// What the client calls itself; empty if it does not.
     pub(super) fn client_id_or_empty(&self) -> &str {
         self.client_id.as_deref().unwrap_or_default()
-    }
-
-    /// What its compressed batches have shown. They count for the client id that came with the first of them.
-    #[inline(never)]
-    pub(super) fn checks(&mut self) -> Arc<ConnectionChecks> {
-        let checks = self.checks.get_or_insert_with(|| {
-            let faulty_clients = self.faulty_clients.take().unwrap_or_default();
-            let client_id = self.client_id.clone().unwrap_or_default();
-            Arc::new(ConnectionChecks::new(faulty_clients, self.peer, client_id))
-        });
-        checks.clone()
     }
 
     /// The client's address as DescribeGroups has it in Kafka: Java's way of writing one, behind the slash

@@ -207,7 +207,6 @@ impl ProduceAsk {
             version: self.version,
             acks: self.acks,
             timeout_ms: self.timeout_ms,
-            checks: None,
         }
     }
 

@@ -4,6 +4,7 @@
 use super::aborted::Aborted;
 use super::derive::{Derived, Entered};
 use super::epochs::Epochs;
+use super::failed_batches::FailedBatches;
 use super::index::{Indexes, OffsetIndex};
 use super::producers::{Ended, Marker, Objection, Producer, ProducerState, Producers};
 use super::proven::Proven;
@@ -144,6 +145,7 @@ pub struct Log {
     pub(super) ahead: Tail,
     /// Producers with staged batches, as they will be, and how many batches those are.
     producers_ahead: SortedMap<ProducerId, (Producer, usize)>,
+    failed_batches: FailedBatches,
     /// A refused batch was due to roll: the next one does.
     pub(super) roll_due: bool,
     /// The place of the sealed segment that was read last: a consumer of a backlog stays in one for long.
@@ -211,6 +213,8 @@ pub enum Refused {
         /// The last sequence number that the log has, or -1.
         last_sequence: i32,
     },
+    /// An earlier batch of its producer was lost to a failed append, and has to come first: KAFKA_STORAGE_ERROR (56).
+    BehindFailedBatch,
     /// INVALID_PRODUCER_EPOCH (47).
     StaleEpoch {
         /// The producer's epoch.
@@ -315,6 +319,7 @@ impl Log {
             ended: SortedMap::new(),
             staged: VecDeque::new(),
             producers_ahead: SortedMap::new(),
+            failed_batches: FailedBatches::default(),
             roll_due: false,
             last_read: 0,
             keeps_tombstones: false,
@@ -496,6 +501,9 @@ impl Log {
     ) -> Result<Staged, Refused> {
         if u64::from(size) > self.config.segment_bytes {
             return Err(Refused::SegmentTooSmall);
+        }
+        if matches!(origin, AppendOrigin::Client) && !self.failed_batches.is_empty() {
+            self.failed_batches.admit(batch, epoch, now)?;
         }
         let base_offset = self.next_offset();
         let last_offset = base_offset.plus(batch.last_offset_delta.into());
@@ -801,6 +809,7 @@ impl Log {
 
     /// The append failed and the file is cut back: all staged batches are forgotten.
     pub fn abandon(&mut self) {
+        self.failed_batches.add(&self.staged);
         self.staged.clear();
         self.producers_ahead.clear();
         self.ahead = self.active.tail;

@@ -30,6 +30,7 @@ mod derive;
 mod epoch_check;
 mod epoch_recovery;
 mod epochs;
+mod failed_batches;
 mod fetched;
 mod index;
 mod index_check;

@@ -1,6 +1,6 @@
 //! The parts of produces, fetches and other requests to partitions, and their results.
 
-use super::{ConnectionChecks, SessionFeed};
+use super::SessionFeed;
 use crate::batch::{self, HEADER_BYTES, Header};
 use crate::io::{FileRange, Pieces};
 use crate::log::{Aborted, TxnMarker};
@@ -22,8 +22,6 @@ pub(crate) struct ProduceAsk {
     pub(crate) acks: i16,
     /// How long for other replicas, in ms.
     pub(crate) timeout_ms: i32,
-    /// Those of the client's connection, if a batch may be compressed.
-    pub(crate) checks: Option<Arc<ConnectionChecks>>,
 }
 
 /// One partition's record set.

@@ -184,13 +184,11 @@ impl Ask {
     pub(crate) fn split_off(&mut self, is_meant: &dyn Fn(PartitionId) -> bool) -> Share {
         let produce = |ask: &ProduceAsk| {
             let (version, acks, timeout_ms) = (ask.version, ask.acks, ask.timeout_ms);
-            let checks = ask.checks.clone();
             move |parts| ProduceAsk {
                 parts,
                 version,
                 acks,
                 timeout_ms,
-                checks,
             }
         };
         match self {

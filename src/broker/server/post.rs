@@ -213,7 +213,6 @@ mod tests {
                 version: 13,
                 acks: 1,
                 timeout_ms: 0,
-                checks: None,
             }),
         };
         let sent = |post: &mut Post| -> Vec<bool> {

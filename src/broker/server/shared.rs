@@ -1,6 +1,6 @@
-//! The little that shards share: memory budgets, quota ledgers, utilization, faulty producers, the throttles of mirrors,
-//! share sessions and the durable journals. Only the last three are behind a lock that a shard may wait for, as long as a
-//! lookup or the copy of a commit takes.
+//! The little that shards share: memory budgets, quota ledgers, utilization, the throttles of mirrors, share sessions and
+//! the durable journals. Only the last three are behind a lock that a shard may wait for, as long as a lookup or the copy
+//! of a commit takes.
 
 use super::utilization::Utilization;
 use crate::api::share_sessions::ShareSessions;
@@ -9,10 +9,8 @@ use crate::config::BrokerConfig;
 use crate::cost::ClientMemory;
 use crate::io::Semaphore;
 use crate::limits;
-use crate::mail::FaultyClients;
 use crate::net::Budget;
 use crate::shard::SharedLimits;
-use std::sync::Arc;
 
 /// The default request budget grows by this much with each shard beyond [`limits::REQUEST_BUDGET_BYTES`].
 const REQUEST_BYTES_PER_SHARD: usize = 16 << 20;
@@ -28,7 +26,6 @@ pub(super) struct Shared {
     /// For the responses of other brokers.
     pub(super) responses: SharedBudget,
     pub(super) client_memory: ClientMemory,
-    pub(super) faulty_clients: Arc<FaultyClients>,
     pub(super) share_sessions: ShareSessions,
     pub(super) limits: SharedLimits,
     pub(super) utilization: Utilization,
@@ -59,7 +56,6 @@ impl Shared {
             requests: SharedBudget::new(requests, config.socket_request_bytes_max as usize, shards),
             responses: SharedBudget::new(responses, limits::PEER_BUDGET_BYTES, shards),
             client_memory: ClientMemory::default(),
-            faulty_clients: Arc::default(),
             share_sessions: ShareSessions::default(),
             limits: SharedLimits::new(config),
             utilization: Utilization::new(config.shards),

@@ -20,7 +20,7 @@ use crate::cost::{ClientMemory, ENVELOPE_BYTES_MAX};
 use crate::io::{Completion, Socket};
 use crate::job::JobOutput;
 use crate::limits;
-use crate::mail::{ActiveShards, FaultyClients, Outbox};
+use crate::mail::{ActiveShards, Outbox};
 use crate::metadata::Image;
 use crate::metrics::Requests;
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool};
@@ -150,7 +150,6 @@ pub struct Worker {
     pool: Pool,
     budget: Budget,
     client_memory: ClientMemory,
-    faulty_clients: Arc<FaultyClients>,
     share_sessions: ShareSessions,
     /// When loans are checked next, if any is awaited.
     loan_poll_us: u64,
@@ -259,7 +258,6 @@ impl Worker {
                 .requests
                 .for_clients(limits::REQUEST_HEADROOM_BYTES + ENVELOPE_BYTES_MAX),
             client_memory: shared.client_memory,
-            faulty_clients: shared.faulty_clients,
             share_sessions: shared.share_sessions,
             loan_poll_us: 0,
             utilization: shared.utilization,

@@ -504,7 +504,6 @@ impl Shard {
                 }
                 self.readers.drop_remote_chunks();
                 QuarantineEvent::WriteFailed.send(out);
-                self.partitions.append_failed_us = now.monotonic_us;
                 self.appends_failed(slot, &why, out);
                 follower_failed(&mut self.partitions, slot);
                 self.replication.health.on_symptom(

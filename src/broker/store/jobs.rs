@@ -137,15 +137,6 @@ jobs! {
         Ok(buffer)
     }
 
-    /// Validates the records of a compressed batch although its topic does not demand that. Kafka does not limit their
-    /// total size, so a batch that is too large to be decompressed passes.
-    Inspect(_disk, pieces: Pieces, checked: Checked, rules: Rules) in Cpu -> std::result::Result<(Checked, Pieces), Fault> {
-        match batch::convert(&pieces.to_vec(), &checked, &rules, None) {
-            Err(Fault::TooLargeInflated { .. }) => Ok((checked, pieces)),
-            result => Ok((result?.0, pieces)),
-        }
-    }
-
     /// Looks for batches without records.
     Sift(disk, range: FileRange) in Disk -> Result<log::Sifted> {
         files::sift(disk, &range)
@@ -202,9 +193,6 @@ pub struct Conversion {
     pub rules: Rules,
     /// The codec that its topic wants, if any.
     pub target: Option<Target>,
-    /// Only the records' largest timestamp is asked for: where they cannot be read, the header's word for it
-    /// stands.
-    pub only_time: bool,
 }
 
 impl Job for Arc<Seal> {
@@ -264,11 +252,7 @@ impl Job for Conversion {
 
     fn run(self, _: &dyn Disk) -> Self::Output {
         let bytes = self.pieces.to_vec();
-        let (checked, converted) =
-            match batch::convert(&bytes, &self.checked, &self.rules, self.target) {
-                Err(_) if self.only_time => (self.checked, None),
-                result => result?,
-            };
+        let (checked, converted) = batch::convert(&bytes, &self.checked, &self.rules, self.target)?;
         let pieces = match converted {
             Some(bytes) => Pieces::from(&bytes[..]),
             None => self.pieces,

@@ -1,22 +1,27 @@
 //! The checks of a produce request, in the order of Apache Kafka 4.2, so that a batch with several
 //! faults gets the same error; and the stamp that makes a checked batch the leader's.
 //!
-//! One deviation: compressed records are taken as they are unless [`Rules::compressed`] asks to look
-//! inside. Then the header's maximum timestamp stands for all records, unless it contradicts the header:
-//! see [`super::times`]. Of an LZ4 frame no more is seen than whether Java can read it.
+//! It is stricter than Kafka in one respect: every record must have the right length and the right offset delta. Kafka
+//! checks the first only in uncompressed batches and the second only in compressed ones, although consumers fail or skip
+//! records in the other cases too.
+//!
+//! With [`Look::Header`], compressed records are taken as they are, and the header's maximum timestamp stands for all of
+//! them unless it is implausible.
 
-use super::compression::{LZ4_OPENING_BYTES, decompress, lz4_blocks_are_linked};
 use super::crc::{extend_crc32c, replace_front};
 use super::fault::{Fault, RecordError, RecordFault};
+use super::frames::{OPENING_BYTES, check_opening, decompress_produced};
 use super::header::{
     ATTRIBUTES, CRC_START, Codec, HEADER_BYTES, Header, LAST_OFFSET_DELTA, LENGTH, LENGTH_END,
     LOG_APPEND_TIME, MAGIC, MAGIC_V2, STAMP_BYTES, TRANSACTIONAL,
 };
 use super::legacy;
 use super::reader::{Passed, Reader};
-use super::times::is_doubtful;
 use crate::limits;
 use crate::types::{LeaderEpoch, Offset, Timestamp};
+
+/// The longest time that a batch plausibly spans: producers wait for seconds, not for hours.
+const SPAN_MS_MAX: i64 = 3_600_000;
 
 /// Whose time a topic's records carry, `message.timestamp.type`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -239,6 +244,12 @@ fn speaks_falsely(header: &Header, rules: &Rules) -> bool {
         && (is_doubtful(header) || timestamp_fault(header.max_timestamp.0, header, rules).is_some())
 }
 
+/// Whether the maximum timestamp is missing, before the first record's, or far after it.
+fn is_doubtful(header: &Header) -> bool {
+    let (base, max) = (header.base_timestamp.0, header.max_timestamp.0);
+    max <= 0 || !(0..=SPAN_MS_MAX).contains(&max.saturating_sub(base))
+}
+
 /// Where in a batch the byte lies of which [`may_be_transactional`] tells.
 pub const ATTRIBUTES_AT: usize = ATTRIBUTES + 1;
 
@@ -407,10 +418,10 @@ fn check_records<'a>(
     let mut reader = Reader::new(chunks.clone(), size);
     reader.skip(HEADER_BYTES)?;
     if codec == Codec::None {
-        return walk(reader, header, rules, Strictness::Plain);
+        return walk(reader, header, rules);
     }
-    if codec == Codec::Lz4 {
-        refuse_linked_blocks(Reader::new(chunks.clone(), size))?;
+    if let Some(opening) = opening_of(Reader::new(chunks, size)) {
+        check_opening(codec, &opening)?;
     }
     match rules.compressed {
         Look::Inside => {
@@ -428,19 +439,14 @@ fn check_records<'a>(
     }
 }
 
-/// Refuses an LZ4 frame with linked blocks, by how it opens. A batch that is not inflated here would be kept
-/// otherwise, and every Java consumer would stop at it.
-fn refuse_linked_blocks<'a>(
+/// The first bytes of a batch's compressed records, if it has so many.
+fn opening_of<'a>(
     mut reader: Reader<'a, impl Iterator<Item = &'a [u8]>>,
-) -> Result<(), Fault> {
-    reader.skip(HEADER_BYTES)?;
-    let mut opening = [0; LZ4_OPENING_BYTES];
-    let present = reader.left().min(LZ4_OPENING_BYTES);
-    reader.copy(&mut opening[..present])?;
-    if present == LZ4_OPENING_BYTES && lz4_blocks_are_linked(&opening) {
-        return Err(Fault::LinkedBlocks);
-    }
-    Ok(())
+) -> Option<[u8; OPENING_BYTES]> {
+    let mut opening = [0; OPENING_BYTES];
+    reader.skip(HEADER_BYTES).ok()?;
+    reader.copy(&mut opening).ok()?;
+    Some(opening)
 }
 
 /// Inflates compressed records and checks each; their maximum timestamp.
@@ -450,7 +456,7 @@ fn check_compressed(
     codec: Codec,
     rules: &Rules,
 ) -> Result<Timestamp, Fault> {
-    let bytes = decompress(codec, packed, limits::INFLATED_BYTES_MAX)?;
+    let bytes = decompress_produced(codec, packed, limits::INFLATED_BYTES_MAX, 0)?;
     check_inflated(&bytes, header, rules)
 }
 
@@ -464,7 +470,7 @@ pub(super) fn check_inflated(
         check_sizes(bytes, rules.record_bytes_max)?;
     }
     let reader = Reader::new([bytes].into_iter(), bytes.len());
-    walk(reader, header, rules, Strictness::Compressed)
+    walk(reader, header, rules)
 }
 
 /// Refuses the first record that is larger. A record that cannot be read is for [`walk`] to refuse.
@@ -481,15 +487,6 @@ fn check_sizes(mut records: &[u8], most: usize) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Kafka reads compressed records by another path, which looks at other things.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Strictness {
-    /// Lengths must be right, offset deltas need not.
-    Plain,
-    /// The other way round.
-    Compressed,
-}
-
 /// Goes over all records, which lie in one run of bytes, as most do; the largest timestamp, if nothing is wrong or odd
 /// with any. What it is then, [`walk`] finds out.
 #[inline(always)]
@@ -501,6 +498,7 @@ fn walk_sound(start: &[u8; HEADER_BYTES], records: &[u8], rules: &Rules) -> Opti
     let (record, rest) = Passed::over(records)?;
     let timestamp = header.base_timestamp.0.wrapping_add(record.timestamp_delta);
     let is_sound = rest.is_empty()
+        && record.offset_delta == 0
         && timestamp >= 0
         && (record.has_key || !rules.compacted)
         && timestamp_fault(timestamp, header, rules).is_none();
@@ -513,8 +511,8 @@ fn walk_several(start: &[u8; HEADER_BYTES], records: &[u8], rules: &Rules) -> Op
     let mut rest = records;
     let (mut least, mut most) = (i64::MAX, 0);
     let mut have_keys = true;
-    for _ in 0..header.record_count {
-        let (record, behind) = Passed::over(rest)?;
+    for index in 0..header.record_count {
+        let (record, behind) = Passed::over(rest).filter(|(it, _)| it.offset_delta == index)?;
         rest = behind;
         let timestamp = header.base_timestamp.0.wrapping_add(record.timestamp_delta);
         least = least.min(timestamp);
@@ -534,9 +532,7 @@ fn walk<'a, I: Iterator<Item = &'a [u8]>>(
     mut reader: Reader<'a, I>,
     header: &Header,
     rules: &Rules,
-    strictness: Strictness,
 ) -> Result<Timestamp, Fault> {
-    let plain = strictness == Strictness::Plain;
     let mut max_timestamp = Timestamp::NONE;
     let mut errors = Errors::default();
     let mut disorder = None;
@@ -544,10 +540,10 @@ fn walk<'a, I: Iterator<Item = &'a [u8]>>(
         let record = match reader.record() {
             Some(record) => record,
             // It straddles chunks, or something is wrong with it.
-            None => walk_fields(&mut reader, plain)?,
+            None => walk_fields(&mut reader)?,
         };
         let offset_delta = record.offset_delta;
-        if !plain && offset_delta != index && disorder.is_none() {
+        if offset_delta != index && disorder.is_none() {
             disorder = Some(Fault::OffsetDelta {
                 expected: index,
                 found: offset_delta,
@@ -575,11 +571,10 @@ fn walk<'a, I: Iterator<Item = &'a [u8]>>(
 /// Goes over a record field by field, and says what is wrong with it.
 fn walk_fields<'a, I: Iterator<Item = &'a [u8]>>(
     reader: &mut Reader<'a, I>,
-    plain: bool,
 ) -> Result<Passed, Fault> {
     let length = reader.varint()?;
     let before = reader.left();
-    if plain && !usize::try_from(length).is_ok_and(|length| length <= before) {
+    if !usize::try_from(length).is_ok_and(|length| length <= before) {
         return Err(Fault::RecordLength);
     }
     let _attributes = reader.byte()?;
@@ -588,7 +583,7 @@ fn walk_fields<'a, I: Iterator<Item = &'a [u8]>>(
     let has_key = skip_field(reader)?;
     skip_field(reader)?;
     let headers = reader.varint()?;
-    if headers < 0 || plain && headers as usize > reader.left() {
+    if headers < 0 || headers as usize > reader.left() {
         return Err(Fault::RecordHeaders);
     }
     for _ in 0..headers {
@@ -597,7 +592,7 @@ fn walk_fields<'a, I: Iterator<Item = &'a [u8]>>(
         }
         skip_field(reader)?;
     }
-    if plain && before - reader.left() != length as usize {
+    if before - reader.left() != length as usize {
         return Err(Fault::RecordLength);
     }
     Ok(Passed {

@@ -12,9 +12,9 @@ use zstd::zstd_safe;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall;
 
 /// xerial's magic: what Java's SnappyOutputStream opens a stream with.
-const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
+pub(super) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// xerial's header: magic, version and lowest compatible version, both 1.
-const XERIAL_HEADER: [u8; 16] = [
+pub(super) const XERIAL_HEADER: [u8; 16] = [
     0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0, 0, 0, 0, 1, 0, 0, 0, 1,
 ];
 /// Bytes of a block before compression: Java's default, which other readers expect at most.
@@ -27,7 +27,8 @@ const ZSTD_BLOCK_BYTES_MAX: usize = 128 * 1024;
 const ZSTD_BLOCK_PACKED_BYTES_MIN: usize = 4;
 /// What a gzip member opens with (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
+pub(super) const ZSTD_MAGIC: [u8; 4] = 0xfd2f_b528_u32.to_le_bytes();
+pub(super) const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 /// The largest window with which zstd is streamed: that of every level up to 19.
 const ZSTD_STREAM_WINDOW_MAX: usize = 8 << 20;
 /// The blocks of LZ4's first frame format, which does not announce their size.
@@ -71,6 +72,11 @@ pub(super) fn decoder(codec: Codec, bytes: &[u8]) -> Result<Box<dyn Read + '_>, 
     Ok(match codec {
         Codec::None => Box::new(bytes),
         Codec::Gzip => Box::new(GzipMembers(GzDecoder::new(bytes))),
+        Codec::Lz4 if bytes.starts_with(&LZ4_MAGIC) => {
+            let decoder = lz4::Decoder::new(bytes).map_err(|_| undecodable)?;
+            Box::new(Lz4Frame(Some(decoder)))
+        }
+        // liblz4 does not read the first frame format.
         Codec::Lz4 => Box::new(lz4_flex::frame::FrameDecoder::new(bytes)),
         Codec::Zstd => Box::new(zstd::Decoder::with_buffer(bytes).map_err(|_| undecodable)?),
         Codec::Snappy => return Err(undecodable),
@@ -112,7 +118,7 @@ fn zstd_window(mut frames: &[u8]) -> Option<usize> {
     while !frames.is_empty() {
         let [flags, descriptor] = *frames.strip_prefix(&ZSTD_MAGIC)?.first_chunk()?;
         let window = match flags & SINGLE_SEGMENT {
-            0 => (8 + u64::from(descriptor & 7)) << (7 + (descriptor >> 3)),
+            0 => zstd_window_of(descriptor),
             _ => zstd_safe::get_frame_content_size(frames).ok()??,
         };
         largest = largest.max(Some(usize::try_from(window).ok()?));
@@ -121,15 +127,9 @@ fn zstd_window(mut frames: &[u8]) -> Option<usize> {
     largest
 }
 
-/// The bytes of an LZ4 frame that [`lz4_blocks_are_linked`] looks at: magic and flags.
-pub(super) const LZ4_OPENING_BYTES: usize = 5;
-const LZ4_MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
-const LZ4_BLOCKS_ARE_INDEPENDENT: u8 = 0x20;
-
-/// Whether an LZ4 frame opens with the announcement that its blocks refer to earlier ones. Java's clients and brokers
-/// read no such frame, though other clients do, and some write them.
-pub(super) fn lz4_blocks_are_linked(opening: &[u8; LZ4_OPENING_BYTES]) -> bool {
-    opening.starts_with(&LZ4_MAGIC) && opening[4] & LZ4_BLOCKS_ARE_INDEPENDENT == 0
+/// The window that a frame's descriptor announces.
+pub(super) fn zstd_window_of(descriptor: u8) -> u64 {
+    (8 + u64::from(descriptor & 7)) << (7 + (descriptor >> 3))
 }
 
 /// Java's LZ4 frames within messages of format 0 have a wrong checksum of the frame's description: it
@@ -267,7 +267,7 @@ pub fn compress_to(target: Target, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// Reads to the end, or to one byte beyond what `limit` leaves.
-fn read_within(
+pub(super) fn read_within(
     codec: Codec,
     from: impl Read,
     out: &mut Vec<u8>,
@@ -295,6 +295,20 @@ impl Read for GzipMembers<'_> {
                 return Ok(count);
             }
             self.0 = GzDecoder::new(rest);
+        }
+    }
+}
+
+/// One frame, decoded by liblz4 as in Java and librdkafka. Other decoders accept blocks that it refuses.
+struct Lz4Frame<'a>(Option<lz4::Decoder<&'a [u8]>>);
+
+impl Read for Lz4Frame<'_> {
+    fn read(&mut self, into: &mut [u8]) -> std::io::Result<usize> {
+        let count = self.0.as_mut().map_or(Ok(0), |it| it.read(into))?;
+        let ended = self.0.take_if(|_| count == 0 && !into.is_empty());
+        match ended.is_some_and(|it| it.finish().1.is_err()) {
+            true => Err(std::io::ErrorKind::UnexpectedEof.into()),
+            false => Ok(count),
         }
     }
 }

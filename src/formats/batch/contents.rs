@@ -3,6 +3,7 @@
 use super::budget::{Charge, Lease, WhenSpent, lease};
 use super::compression::{decompress_into, scratch_bytes};
 use super::fault::Fault;
+use super::frames::decompress_produced;
 use super::header::{Codec, HEADER_BYTES, Header};
 use super::legacy;
 use crate::limits::INFLATED_BYTES_MAX;
@@ -17,6 +18,14 @@ const FIRST_LIMIT_MIN: usize = 512 << 10;
 /// stays in its thread's arena, outside the budget.
 const ARENA_LIMIT_MAX: usize = 8 << 20;
 const MAPPED_LIMIT_MIN: usize = 32 << 20;
+
+/// Where a batch comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Log,
+    /// It is being validated: see [`super::frames`].
+    Producer,
+}
 
 /// See [`contents`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,7 +43,7 @@ pub struct Contents<'a> {
 /// They cannot be decompressed, or become more than [`INFLATED_BYTES_MAX`]; a message of an old format makes
 /// no sense.
 pub fn contents<'a>(header: &Header, batch: &'a [u8]) -> Result<Contents<'a>, Fault> {
-    contents_within(header, batch, INFLATED_BYTES_MAX, 0)
+    contents_within(header, batch, Origin::Log, INFLATED_BYTES_MAX, 0)
 }
 
 /// [`Contents`] that count against the budget for decompression until they are dropped.
@@ -92,6 +101,7 @@ pub fn inflate_now<'a>(header: &Header, batch: &'a [u8]) -> Result<Inflated<'a>,
     inflate_within(
         header,
         batch,
+        Origin::Log,
         |_| 0,
         INFLATED_BYTES_MAX,
         WhenSpent::Overdraw,
@@ -110,6 +120,7 @@ pub fn inflate_with<'a>(
     inflate_within(
         header,
         batch,
+        Origin::Log,
         workspace,
         INFLATED_BYTES_MAX,
         WhenSpent::Wait,
@@ -120,6 +131,7 @@ pub fn inflate_with<'a>(
 pub(super) fn inflate_within<'a>(
     header: &Header,
     batch: &'a [u8],
+    origin: Origin,
     workspace: impl Fn(usize) -> usize,
     bytes_max: usize,
     when_spent: WhenSpent,
@@ -131,6 +143,10 @@ pub(super) fn inflate_within<'a>(
     // An old message is decompressed into a growing buffer, and then rewritten.
     let (copies, scratch) = match header.is_legacy() {
         true => (4, scratch_bytes(codec, &[])),
+        // The streaming decoder's window holds the records a second time.
+        false if (origin, codec) == (Origin::Producer, Codec::Zstd) => {
+            (2, scratch_bytes(codec, &[]))
+        }
         false => (1, scratch_bytes(codec, &batch[HEADER_BYTES..])),
     };
     let mut limit = (batch.len() * FIRST_LIMIT_RATIO).max(FIRST_LIMIT_MIN);
@@ -144,7 +160,7 @@ pub(super) fn inflate_within<'a>(
             when_spent,
         ));
         // One more byte shows that the limit is exceeded.
-        match contents_within(header, batch, limit, limit + 1) {
+        match contents_within(header, batch, origin, limit, limit + 1) {
             Err(Fault::TooLargeInflated { .. }) if limit < bytes_max => limit *= 4,
             result => return result.map(|contents| Inflated { contents, lease }),
         }
@@ -154,6 +170,7 @@ pub(super) fn inflate_within<'a>(
 fn contents_within<'a>(
     header: &Header,
     batch: &'a [u8],
+    origin: Origin,
     limit: usize,
     capacity: usize,
 ) -> Result<Contents<'a>, Fault> {
@@ -166,7 +183,10 @@ fn contents_within<'a>(
     let codec = header.codec();
     let records = match codec.ok_or(Fault::UnknownCodec(header.codec_id()))? {
         Codec::None => Cow::Borrowed(body),
-        codec => Cow::Owned(decompress_into(codec, body, limit, capacity)?),
+        codec => Cow::Owned(match origin {
+            Origin::Log => decompress_into(codec, body, limit, capacity)?,
+            Origin::Producer => decompress_produced(codec, body, limit, capacity)?,
+        }),
     };
     Ok(Contents {
         header: *header,

@@ -1,12 +1,14 @@
 //! A batch whose compressed records are looked into, or whose codec is not its topic's: what is too
 //! much work for a shard's thread.
 
+use super::budget::WhenSpent;
 use super::check::{Checked, Rules, TimestampType, check_inflated};
 use super::compression::{Target, compress_to};
-use super::contents::inflate_with;
+use super::contents::{Origin, inflate_within};
 use super::crc::crc32c;
 use super::fault::Fault;
 use super::header::{CRC_START, Codec, HEADER_BYTES, LENGTH_END};
+use crate::limits::INFLATED_BYTES_MAX;
 
 /// The bits of the attributes that name the codec.
 const CODEC_BITS: i16 = 7;
@@ -28,7 +30,14 @@ pub fn convert(
     let codec = checked.header.codec().expect("a checked batch has one");
     let target = target.filter(|target| target.codec != codec);
     let workspace = |plain| target.map_or(0, |target| plain + target.table_bytes(plain));
-    let plain = inflate_with(&checked.header, &bytes[..checked.size], workspace)?;
+    let plain = inflate_within(
+        &checked.header,
+        &bytes[..checked.size],
+        Origin::Producer,
+        workspace,
+        INFLATED_BYTES_MAX,
+        WhenSpent::Wait,
+    )?;
     if codec != Codec::None {
         let max_timestamp = check_inflated(&plain.records, &checked.header, rules)?;
         if checked.timestamp_type == TimestampType::CreateTime {

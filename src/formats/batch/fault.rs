@@ -82,7 +82,7 @@ pub enum Fault {
     /// A negative count of headers, or more than there are bytes; a header without a key.
     /// INVALID_RECORD (87).
     RecordHeaders,
-    /// Records within a compressed batch whose offsets are not 0, 1, 2... UNKNOWN_SERVER_ERROR (-1).
+    /// Records whose offsets are not 0, 1, 2... UNKNOWN_SERVER_ERROR (-1).
     OffsetDelta {
         /// The offset that it should have.
         expected: i32,
@@ -91,8 +91,8 @@ pub enum Fault {
     },
     /// The compressed bytes are not what the codec makes. UNKNOWN_SERVER_ERROR (-1).
     Undecodable(Codec),
-    /// LZ4 blocks that depend on each other, which Java does not read. UNKNOWN_SERVER_ERROR (-1).
-    LinkedBlocks,
+    /// A frame has this, which its codec allows and Java does not read. UNKNOWN_SERVER_ERROR (-1).
+    UnsupportedFrame(&'static str),
     /// Decompressed, the records are larger than we are ready to hold. MESSAGE_TOO_LARGE (10); Kafka
     /// has no such bound.
     TooLargeInflated {
@@ -160,7 +160,7 @@ impl fmt::Display for Fault {
                 "a record has offset delta {found} and should have {expected}"
             ),
             Fault::Undecodable(codec) => write!(f, "the {} bytes do not decode", codec.name()),
-            Fault::LinkedBlocks => write!(f, "the lz4 blocks depend on each other"),
+            Fault::UnsupportedFrame(what) => write!(f, "Kafka's Java clients cannot read {what}"),
             Fault::TooLargeInflated { max } => {
                 write!(f, "decompressed, the records have more than {max} bytes")
             }

@@ -29,6 +29,7 @@ pub(crate) mod contents;
 mod convert;
 pub(crate) mod crc;
 mod fault;
+mod frames;
 mod header;
 mod legacy;
 mod reader;
@@ -36,7 +37,6 @@ mod record;
 mod scan;
 pub(crate) mod stream;
 pub(crate) mod thin;
-mod times;
 
 pub use builder::Builder;
 pub use check::{
@@ -62,7 +62,6 @@ pub use reader::{put_varint, put_varlong};
 pub use record::{Headers, Record, Records, records};
 pub use scan::{Rest, Scan, scan};
 pub use thin::{emptied, thin};
-pub use times::TimeSampling;
 
 #[cfg(any(test, feature = "samples"))]
 pub mod legacy_samples;

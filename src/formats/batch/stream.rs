@@ -6,7 +6,7 @@
 use super::budget::{Lease, WhenSpent, lease};
 use super::builder::put_record;
 use super::compression::{decoder, decoder_bytes};
-use super::contents::inflate_within;
+use super::contents::{Origin, inflate_within};
 use super::fault::Fault;
 use super::header::{Codec, HEADER_BYTES, Header};
 use crate::limits::INFLATED_BYTES_MAX;
@@ -56,7 +56,14 @@ impl<'a> RecordStream<'a> {
             let source = BufReader::with_capacity(BUFFER_BYTES, decoder);
             return Ok(Self::new(*header, Box::new(source), Some(lease)));
         }
-        let whole = inflate_within(header, batch, |_| 0, whole_bytes_max, when_spent)?;
+        let whole = inflate_within(
+            header,
+            batch,
+            Origin::Log,
+            |_| 0,
+            whole_bytes_max,
+            when_spent,
+        )?;
         let source = Box::new(Cursor::new(whole.contents.records));
         Ok(Self::new(whole.contents.header, source, whole.lease))
     }

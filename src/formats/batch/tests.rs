@@ -457,28 +457,26 @@ fn a_bad_count_of_headers_is_invalid() {
 }
 
 #[test]
-fn a_wrong_record_length_is_invalid_unless_compressed() {
-    for length in [0, 0x0e, 0x12, 0x0f] {
+fn a_wrong_record_length_is_invalid() {
+    for (length, codec) in [0, 0x0e, 0x12, 0x0f]
+        .into_iter()
+        .flat_map(|it| CODECS.map(|codec| (it, codec)))
+    {
         let mut bytes = record_bytes(0);
         bytes[0] = length;
-        let plain = batch_with(&bytes, 1, Codec::None);
-        assert_eq!(fault_of(&plain), Fault::RecordLength);
-        let packed = batch_with(&bytes, 1, Codec::Gzip);
-        assert!(check_all(&packed, &rules()).is_ok());
+        assert_eq!(fault_of(&batch_with(&bytes, 1, codec)), Fault::RecordLength);
     }
 }
 
 #[test]
-fn wrong_offset_deltas_are_accepted_unless_compressed() {
-    let bytes = [record_bytes(3), record_bytes(1)].concat();
-    assert!(check_all(&batch_with(&bytes, 2, Codec::None), &rules()).is_ok());
-    assert_eq!(
-        fault_of(&batch_with(&bytes, 2, Codec::Zstd)),
-        Fault::OffsetDelta {
-            expected: 0,
-            found: 3
+fn wrong_offset_deltas_are_refused() {
+    for codec in CODECS {
+        for (deltas, expected, found) in [(&[3][..], 0, 3), (&[3, 1], 0, 3), (&[0, 0], 1, 0)] {
+            let bytes = Vec::from_iter(deltas.iter().copied().flat_map(record_bytes));
+            let fault = fault_of(&batch_with(&bytes, deltas.len() as i32, codec));
+            assert_eq!(fault, Fault::OffsetDelta { expected, found });
         }
-    );
+    }
 }
 
 #[test]
@@ -491,7 +489,7 @@ fn undecodable_bytes_are_named_by_codec() {
             compressed: Look::Header,
             ..rules()
         };
-        assert!(check_all(&bytes, &outside).is_ok());
+        assert_eq!(check_all(&bytes, &outside).is_ok(), codec != Codec::Lz4);
     }
 }
 
@@ -505,10 +503,11 @@ fn lz4_blocks_that_depend_on_each_other_are_refused_without_and_with_a_look_insi
             compressed,
             ..rules()
         };
-        assert_eq!(check_all(&bytes, &rules), Err(Fault::LinkedBlocks));
+        let refused = check_all(&bytes, &rules);
+        assert!(matches!(refused, Err(Fault::UnsupportedFrame(_))));
         // However the bytes come in.
         let parts = bytes.chunks(1);
-        assert_eq!(check(parts, bytes.len(), &rules), Err(Fault::LinkedBlocks));
+        assert_eq!(check(parts, bytes.len(), &rules), refused);
     }
 }
 

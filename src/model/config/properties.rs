@@ -163,8 +163,8 @@ const MAIN: &[Property] = &[
         .doc("Millstream: how many reads of cold records run at once in each log directory; 0 leaves read-ahead and their cache to Linux."),
     long("millstream.backlog.bytes.per.second").default("-1").check(Check::BetweenOrMinusOne(1 << 20, i64::MAX))
         .doc("Millstream: how fast fetches load cold records from each log directory; -1 is unlimited."),
-    string("millstream.produce.validation").default("batch").one_of(&["batch", "records"])
-        .doc("Millstream: validate the records of a connection's first compressed batches and of samples, or (records) those of every batch, like Kafka."),
+    string("millstream.produce.validation").default("records").one_of(&["batch", "records"])
+        .doc("Millstream: validate every record, like Kafka, or (batch) only the header and the CRC of a compressed batch."),
     list("millstream.ignore.unsupported").default("").one_of(&["tiered-storage", "acls", "policies", "quota-callback", "transactions"])
         .doc("Millstream: what a node ignores instead of refusing to run, at the cost of records or access control: tiered topics without a supported store, ACLs without an authorizer, policy classes, or a quota callback. The value transactions has no effect."),
     string("millstream.metrics.listener").default("127.0.0.1:9644")

@@ -13,9 +13,7 @@ use super::request::{Context, Head, Progress, partition_of};
 use super::{internal_topics, throttle};
 use crate::batch;
 use crate::io::Pieces;
-use crate::mail::{
-    Ask, CODEC_BITS, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header,
-};
+use crate::mail::{Ask, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
 use crate::metadata::Topic;
 use crate::net::{Pool, Reply};
 use crate::security::Operation;
@@ -207,7 +205,6 @@ pub(super) fn begin(
             }
         }
     }
-    let is_compressed = request.attributes & CODEC_BITS != 0;
     drop(request);
     (produce.head, produce.acks, produce.is_charged) = (*head, acks, false);
     (produce.missing, produce.bytes) = (produce.sets.len(), frame.len() as u64);
@@ -227,7 +224,6 @@ pub(super) fn begin(
             version: head.version,
             acks,
             timeout_ms,
-            checks: is_compressed.then(|| context.session.checks()),
         };
         let ask = match &transactional_id {
             None => Ask::Produce(ask),

@@ -10,7 +10,7 @@ use crate::api::request::{Context, Head, Progress, partition_of};
 use crate::batch::may_be_transactional;
 use crate::io::Pieces;
 use crate::limits;
-use crate::mail::{Ask, CODEC_BITS, ProduceAsk, ProducePart, Produced};
+use crate::mail::{Ask, ProduceAsk, ProducePart, Produced};
 use crate::net::Reply;
 use crate::security::Operation;
 use crate::types::{Few, PartitionId, Uuid};
@@ -34,8 +34,7 @@ pub(in crate::api) fn begin(
 ) -> Result<(i16, Progress), Pieces> {
     let byte_at = |at| frame.byte_at(at);
     let read = wire::SingleProduce::read(frame.first_chunk(), frame.len(), byte_at);
-    let Some((request, (partition, attributes))) =
-        read.and_then(|it| Some((it, target(context, &frame, &it)?)))
+    let Some((request, partition)) = read.and_then(|it| Some((it, target(context, &frame, &it)?)))
     else {
         return Err(frame);
     };
@@ -61,20 +60,19 @@ pub(in crate::api) fn begin(
         version,
         acks,
         timeout_ms,
-        checks: (attributes & CODEC_BITS != 0).then(|| context.session.checks()),
     });
     let owner = context.record_transfer(partition, length as u64);
     context.asks.asks.push((owner, ask));
     Ok((version, Progress::Wait(Pending::SingleProduce(waiting))))
 }
 
-/// Where the record set belongs and its attributes, if nothing is known that speaks against it.
+/// Where the record set belongs, if nothing is known that speaks against it.
 #[inline(always)]
 fn target(
     context: &Context<'_>,
     frame: &Pieces,
     request: &wire::SingleProduce<'_>,
-) -> Option<(PartitionId, u8)> {
+) -> Option<PartitionId> {
     let attributes = attributes_of(frame, request.start, request.length);
     let is_plain = context.is_as_before(&request.head)
         && (-1..=1).contains(&request.acks)
@@ -84,8 +82,7 @@ fn target(
     }
     let topic = context.lone_topic(&request.topic)?;
     let is_open = !is_closed(context, topic) && context.may_use_topic(Operation::Write, topic);
-    let partition = is_open.then(|| partition_of(topic, request.partition).ok())??;
-    Some((partition, attributes))
+    is_open.then(|| partition_of(topic, request.partition).ok())?
 }
 
 impl SingleProduce {

@@ -36,10 +36,41 @@ fn an_append_that_failed_leaves_no_trace() {
     store.log.abandon();
     assert_eq!(store.log.next_offset(), before.next_offset());
     assert_eq!(store.log.active_segment(), before.active_segment());
-    // The producer may send the same again, at the same offset, and 6 anything.
+    // The producer may send the same again, at the same offset, and 6 an earlier batch.
     let again = store.append(&from_producer(5, 0, 2, 2)).unwrap();
     assert_eq!(again.base_offset, Offset(2));
     store.append(&from_producer(6, 0, 3, 1)).unwrap();
+}
+
+#[test]
+fn batches_behind_a_failed_one_wait_for_its_retry_whatever_other_producers_append() {
+    let mut store = Store::new(config());
+    let batch = |id, sequence| from_producer(id, 0, sequence, 1);
+    let gap = |last_sequence| Err(Refused::OutOfOrderSequence { last_sequence });
+    for id in [5, 7, 8] {
+        store.append(&batch(id, 0)).unwrap();
+    }
+    for (id, sequence) in [(5, 1), (5, 2), (6, 0), (8, 1)] {
+        store.stage(&batch(id, sequence), EPOCH).unwrap();
+    }
+    store.log.abandon();
+    store.append(&batch(7, 1)).unwrap();
+    assert_eq!(store.append(&batch(7, 3)), gap(1));
+    // The log does not know producer 6, which could therefore begin anywhere.
+    for (id, sequence) in [(5, 2), (5, 3), (6, 1), (8, 2)] {
+        let refused = store.append(&batch(id, sequence));
+        assert_eq!(refused, Err(Refused::BehindFailedBatch));
+    }
+    let repeated = store.append(&batch(5, 0));
+    assert!(matches!(repeated, Err(Refused::Duplicate { .. })));
+    for (id, sequence) in [(5, 1), (5, 2), (6, 0), (6, 1)] {
+        store.append(&batch(id, sequence)).unwrap();
+    }
+    assert_eq!(store.append(&batch(5, 4)), gap(2));
+    // Producer 8 has given its batch up.
+    let later = Timestamp(NOW.0 + 60_000);
+    let refused = (store.log).stage(&header(&batch(8, 2)), 100, NOW, EPOCH, later);
+    assert_eq!(refused, gap(0));
 }
 
 #[test]

@@ -94,7 +94,6 @@ impl Worker {
             .wrapping_add(1);
         let mut session = Session::new(listener, peer.ip(), (self.random >> 32) as i32);
         session.client_memory = self.client_memory.clone();
-        session.faulty_clients = Some(self.faulty_clients.clone());
         session.share_sessions = self.share_sessions.clone();
         let connection = Connection::new(id.0, socket, peer, settings, now);
         let mut live = Live {

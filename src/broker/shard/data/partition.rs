@@ -10,7 +10,6 @@ use super::state::{CutStep, Life, PartitionState};
 use super::unverified::Unverified;
 use super::waiters::Waiters;
 use super::work::Work;
-use crate::batch::TimeSampling;
 use crate::config::{RequiredIds, TopicConfig, TopicTiering};
 use crate::log::TxnMarker;
 use crate::mail::{ControlMessage, CutLog, Outbox};
@@ -48,8 +47,6 @@ pub(crate) struct Partition {
     pub(super) acks_due_us: Option<u64>,
     /// Batches that cannot go to the store yet.
     pub(super) append_queue: AppendQueue,
-    /// Which compressed batches are looked into for their records' times.
-    pub(super) times: TimeSampling,
     /// Long polls to be woken when there is more.
     pub(super) watchers: Vec<Watcher>,
     /// When `flush.ms` will have passed since the first record that is not durable came.
@@ -184,7 +181,6 @@ impl Partition {
             waiters: Waiters::default(),
             acks_due_us: None,
             append_queue: AppendQueue::default(),
-            times: TimeSampling::default(),
             watchers: Vec::new(),
             flush_due_us: None,
             is_to_drive: false,

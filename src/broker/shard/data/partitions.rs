@@ -71,8 +71,6 @@ pub(crate) struct Partitions {
     pub(crate) staging: Staging,
     /// Partitions by when a produce has waited for followers too long.
     pub(super) late_acks: SortedSet<(u64, PartitionSlot)>,
-    /// When an append of this shard last failed, on the monotonic clock.
-    pub(crate) append_failed_us: u64,
     pub(super) producer_expiry: ProducerExpiry,
     pub(super) responses: Responses,
     pub(crate) traces: Traces,
@@ -115,7 +113,6 @@ impl Partitions {
             gathered_bytes: 0,
             flushes: Flushes::default(),
             late_acks: SortedSet::new(),
-            append_failed_us: 0,
             producer_expiry: ProducerExpiry::default(),
             responses: Responses::default(),
             traces: Traces::default(),

@@ -90,7 +90,6 @@ impl BatchKey {
                     version: 13,
                     acks: -1,
                     timeout_ms: PRODUCE_TIMEOUT_MS,
-                    checks: None,
                 })
             }
             BatchKey::EpochEnds => {

@@ -14,10 +14,6 @@ use crate::store::{Admitted, Rejected};
 use crate::types::{Now, Timestamp};
 use crate::wire::ErrorCode;
 
-/// How long after a failed append the batches that were pipelined behind it may arrive. Later gaps are reported as such,
-/// because the producer may have given the failed batch up.
-const PIPELINED_US_MAX: u64 = 10_000_000;
-
 impl Partitions {
     /// Queues the new batches of a partition that is at rest, and rejects its markers, while its log is compared with the
     /// remote tier. The partition is not at rest until [`Partitions::resume_appends`] or [`Partitions::cancel_appends`].
@@ -145,15 +141,6 @@ impl Partitions {
                     TimestampType::LogAppendTime => append_time,
                 },
             },
-            // A failed append has left this gap. Kafka reports none either, because its log goes offline. On seeing a gap,
-            // librdkafka bumps its epoch and resends the unacknowledged batches of all partitions, which duplicates them.
-            Err(Rejected::Refused(Refused::OutOfOrderSequence { .. }))
-                if partition.store.health().is_failing()
-                    && now.monotonic_us < self.append_failed_us + PIPELINED_US_MAX =>
-            {
-                let failed = Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR);
-                return self.responses.add(place, failed, out);
-            }
             Err(Rejected::Offline) => {
                 let failed = Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR);
                 return self.responses.add(place, failed, out);

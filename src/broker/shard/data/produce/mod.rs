@@ -54,9 +54,9 @@ pub(super) use traces::Traces;
 pub(crate) use verification::FirstSequences;
 pub(super) use verification::Verifications;
 
-use crate::batch::{Checked, Codec, Look, TimestampType};
-use crate::mail::{ConnectionChecks, Outbox, ProduceAsk, ProducePart, Produced};
-use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
+use crate::batch::{Codec, Look};
+use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced};
+use crate::shard::data::partitions::{Partitions, occupied};
 use crate::shard::data::waiters::{Acks, Place};
 use crate::store::Conversion;
 use crate::types::{Now, ReturnTo};
@@ -75,14 +75,6 @@ struct Recipient {
     acks: Acks,
 }
 
-/// What validation needs to know of the request that a batch came in.
-#[derive(Clone)]
-struct RequestContext {
-    version: i16,
-    /// Decides which compressed batches of the request's connection are inspected.
-    checks: Option<Arc<ConnectionChecks>>,
-}
-
 impl Partitions {
     /// Handles this shard's part of a Produce request without a transactional id.
     #[inline(never)]
@@ -90,8 +82,7 @@ impl Partitions {
         if self.traces.is_active() {
             self.traces.on_produce(now, self.env.id, from);
         }
-        let (mut parts, version, checks) = (ask.parts, ask.version, ask.checks);
-        let request = RequestContext { version, checks };
+        let (mut parts, version) = (ask.parts, ask.version);
         let gather = match parts.len() {
             1 => None,
             count => Some(self.responses.open_produce(from, count)),
@@ -107,9 +98,9 @@ impl Partitions {
             };
             let recipient = &Recipient { place, acks };
             if let Err(rejection) =
-                self.accept::<false>(now, recipient, part, &request, &mut last_rules, out)
+                self.accept::<false>(now, recipient, part, version, &mut last_rules, out)
             {
-                self.reject_or_park(recipient, part, &request, rejection, out);
+                self.reject_or_park(recipient, part, version, rejection, out);
             }
         }
     }
@@ -121,13 +112,13 @@ impl Partitions {
         now: Now,
         recipient: Recipient,
         mut part: ProducePart,
-        request: &RequestContext,
+        version: i16,
         out: &mut Outbox,
     ) {
         if let Err(rejection) =
-            self.accept::<false>(now, &recipient, &mut part, request, &mut None, out)
+            self.accept::<false>(now, &recipient, &mut part, version, &mut None, out)
         {
-            self.reject_or_park(&recipient, &mut part, request, rejection, out);
+            self.reject_or_park(&recipient, &mut part, version, rejection, out);
         }
     }
 
@@ -139,10 +130,10 @@ impl Partitions {
         now: Now,
         recipient: &Recipient,
         part: &mut ProducePart,
-        request: &RequestContext,
+        version: i16,
         out: &mut Outbox,
     ) -> Result<(), Produced> {
-        self.accept::<true>(now, recipient, part, request, &mut None, out)
+        self.accept::<true>(now, recipient, part, version, &mut None, out)
     }
 
     /// Validates a record set, and appends or queues its batch. `last_rules` caches the rules of the request's previous
@@ -153,7 +144,7 @@ impl Partitions {
         now: Now,
         recipient: &Recipient,
         part: &mut ProducePart,
-        request: &RequestContext,
+        version: i16,
         last_rules: &mut Option<TopicRules>,
         out: &mut Outbox,
     ) -> Result<(), Produced> {
@@ -164,7 +155,7 @@ impl Partitions {
         partition.check_open().map_err(Produced::refused)?;
         if !IS_DIVERTED && partition.state.diverts_batches() {
             std::hint::cold_path();
-            return self.accept_diverted(now, recipient, part, request, out);
+            return self.accept_diverted(now, recipient, part, version, out);
         }
         if IS_DIVERTED && partition.state.has_pending_role() {
             // The next leader epoch begins when the log is at rest. Under steady load it never would be.
@@ -185,7 +176,7 @@ impl Partitions {
             Some(last) if last.config == config => last,
             _ => {
                 let config = &occupied(&mut self.slots, slot).config;
-                last_rules.insert(TopicRules::new(config, &self.env, now, request.version))
+                last_rules.insert(TopicRules::new(config, &self.env, now, version))
             }
         };
         let records = &mut part.records;
@@ -209,10 +200,9 @@ impl Partitions {
             *records = records.split_to(checked.size);
         }
 
-        let (mut converts, mut is_sample) = (false, false);
+        let mut converts = false;
         if checked.header.codec_id() != 0 || target.is_some() {
             let codec = checked.header.codec().expect("a checked batch has one");
-            // Like Kafka, this inspects every compressed batch of a topic with a codec of its own.
             let inspects = rules.compressed == Look::Later && codec != Codec::None;
             let recompresses = target.is_some_and(|target| target.codec != codec);
             if recompresses {
@@ -220,25 +210,21 @@ impl Partitions {
                 self.metrics.records_recompressed += records;
             }
             converts = inspects || recompresses;
-            is_sample =
-                codec != Codec::None && !converts && self.is_sample(now, slot, checked, request);
         }
         let conversion = |pieces| Conversion {
             pieces,
             checked: *checked,
             rules: *rules,
             target: *target,
-            only_time: false,
         };
         if IS_DIVERTED && self.slot(slot).required_ids().any() {
             if converts || checked.header.codec_id() != 0 {
-                let batch = QueuedBatch::new(*recipient, checked, request);
+                let batch = QueuedBatch::new(*recipient, checked);
                 self.scan_in_job(now, slot, batch, conversion(std::mem::take(records)), out);
                 return Ok(());
             }
             if let Some(used) = self.ids_to_look_up(now, slot, checked, records)? {
-                let id =
-                    self.begin_validation(slot, QueuedBatch::new(*recipient, checked, request));
+                let id = self.begin_validation(slot, QueuedBatch::new(*recipient, checked));
                 self.await_schema_ids(slot, id, Records::take(checked, records), used);
                 return Ok(());
             }
@@ -252,31 +238,16 @@ impl Partitions {
             }
         }
 
-        if converts || is_sample || checked.has_doubtful_times {
-            let batch = QueuedBatch::new(*recipient, checked, request);
+        if converts || checked.has_doubtful_times {
+            let batch = QueuedBatch::new(*recipient, checked);
             self.validate_in_job(now, slot, batch, conversion(std::mem::take(records)), out);
         } else if self.slot(slot).append_queue.is_empty() {
             self.append(now, slot, recipient, checked, records, out);
         } else {
-            let batch = QueuedBatch::new(*recipient, checked, request);
+            let batch = QueuedBatch::new(*recipient, checked);
             let queue = &mut self.slot(slot).append_queue;
             queue.push_ready(batch, Records::take(checked, records));
         }
         Ok(())
-    }
-
-    /// Whether a compressed batch is inspected although its topic does not demand that: to test its connection's client, or
-    /// the timestamps that the partition's headers claim.
-    #[inline(always)]
-    fn is_sample(
-        &mut self,
-        now: Now,
-        slot: PartitionSlot,
-        checked: &Checked,
-        request: &RequestContext,
-    ) -> bool {
-        let checks = request.checks.as_deref();
-        checks.is_some_and(|it| it.wants_inspection(now, &checked.header))
-            || checked.timestamp_type == TimestampType::CreateTime && self.slot(slot).times.wants()
     }
 }

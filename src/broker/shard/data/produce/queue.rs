@@ -6,16 +6,15 @@
 //! While the log is closed for a switch of log directories, batches are *parked* beside the entries. The switch cannot
 //! finish before the queue is empty, so parked batches do not count as entries.
 
+use super::Recipient;
 use super::verification::{TransactionalBatch, error_after};
-use super::{Recipient, RequestContext};
 use crate::batch::{Checked, Fault};
 use crate::io::Pieces;
 use crate::log::TxnMarker;
-use crate::mail::{ConnectionChecks, ProducePart};
+use crate::mail::ProducePart;
 use crate::types::{ProducerEpoch, ProducerId};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 #[derive(Default)]
 pub(in crate::shard::data) struct AppendQueue {
@@ -66,19 +65,10 @@ impl Records {
     }
 }
 
-/// How far the records of a batch are validated, with the statistics of its connection.
-pub(super) enum Inspection {
-    Uncompressed,
-    /// The batch is compressed, and only its header is validated.
-    Skipped(Option<Arc<ConnectionChecks>>),
-    /// A job decompresses the batch.
-    Full(Option<Arc<ConnectionChecks>>),
-}
-
 /// What the queue keeps of a batch at every stage.
 pub(super) struct QueuedBatch {
     recipient: Recipient,
-    inspection: Inspection,
+    is_compressed: bool,
     /// The producer of a transactional batch.
     transaction: Option<(ProducerId, ProducerEpoch)>,
     /// The error that the batch gets because its transaction or the leadership has ended while it was queued.
@@ -86,15 +76,11 @@ pub(super) struct QueuedBatch {
 }
 
 impl QueuedBatch {
-    /// A batch of which only the header is validated, if it is compressed.
-    pub(super) fn new(recipient: Recipient, checked: &Checked, request: &RequestContext) -> Self {
+    pub(super) fn new(recipient: Recipient, checked: &Checked) -> Self {
         let header = &checked.header;
         QueuedBatch {
             recipient,
-            inspection: match header.codec_id() {
-                0 => Inspection::Uncompressed,
-                _ => Inspection::Skipped(request.checks.clone()),
-            },
+            is_compressed: header.codec_id() != 0,
             transaction: (header.is_transactional())
                 .then_some((header.producer_id, header.producer_epoch)),
             cancellation: None,
@@ -108,12 +94,6 @@ impl QueuedBatch {
     pub(super) fn cancellation(&self) -> Option<ErrorCode> {
         self.cancellation
     }
-
-    fn begin_inspection(&mut self) {
-        if let Inspection::Skipped(checks) = &mut self.inspection {
-            self.inspection = Inspection::Full(checks.take());
-        }
-    }
 }
 
 /// A batch whose validation has ended and whose turn has come.
@@ -124,7 +104,8 @@ pub(super) struct ReadyBatch {
 
 /// A record set that has found the log closed. It starts over when the switch has ended.
 pub(super) enum Unvalidated {
-    Plain(Recipient, ProducePart, RequestContext),
+    /// With the version of its request.
+    Plain(Recipient, ProducePart, i16),
     Transactional(TransactionalBatch),
 }
 
@@ -159,25 +140,22 @@ impl AppendQueue {
     }
 
     /// Queues a batch whose records are validated elsewhere, until [`AppendQueue::complete`] or [`AppendQueue::remove`].
-    pub(super) fn push_validating(&mut self, id: ValidationId, mut batch: QueuedBatch) {
-        batch.begin_inspection();
+    pub(super) fn push_validating(&mut self, id: ValidationId, batch: QueuedBatch) {
         let stage = Stage::Validating(id);
         self.entries.push_back(Entry::Batch(batch, stage));
     }
 
-    /// Ends a validation. Returns `None`, and changes nothing, if no batch is being validated under that id.
+    /// Ends a validation, and returns whether the batch came compressed. Returns `None`, and changes nothing, if no batch is
+    /// being validated under that id.
     #[must_use]
     pub(super) fn complete(
         &mut self,
         id: ValidationId,
         result: Result<Records, Fault>,
-    ) -> Option<(&Inspection, &Result<Records, Fault>)> {
+    ) -> Option<bool> {
         let (_, batch, stage) = self.validating(id)?;
         *stage = Stage::Ready(result);
-        let Stage::Ready(result) = stage else {
-            unreachable!("the stage was just set");
-        };
-        Some((&batch.inspection, result))
+        Some(batch.is_compressed)
     }
 
     /// Ends a validation by taking its batch out of the queue.
@@ -204,19 +182,6 @@ impl AppendQueue {
         match std::mem::replace(stage, Stage::Validating(id)) {
             Stage::AwaitingSchemaIds(_, records) => Some(records),
             _ => unreachable!("the stage was just matched"),
-        }
-    }
-
-    /// Returns the ready batches whose inspection was skipped to validation. `begin` starts the job for each.
-    pub(super) fn inspect_skipped(&mut self, mut begin: impl FnMut(Records) -> ValidationId) {
-        for (_, batch, stage) in self.batches() {
-            if let (Inspection::Skipped(_), Stage::Ready(Ok(records))) =
-                (&batch.inspection, &mut *stage)
-            {
-                let id = begin(Records::take(&records.checked, &mut records.pieces));
-                *stage = Stage::Validating(id);
-                batch.begin_inspection();
-            }
         }
     }
 

@@ -102,7 +102,7 @@ fn refuse_fault(fault: &Fault) -> Produced {
         Fault::UnknownCodec(_)
         | Fault::OffsetDelta { .. }
         | Fault::Undecodable(_)
-        | Fault::LinkedBlocks => ErrorCode::UNKNOWN_SERVER_ERROR,
+        | Fault::UnsupportedFrame(_) => ErrorCode::UNKNOWN_SERVER_ERROR,
         Fault::Records {
             timestamp: true, ..
         } => ErrorCode::INVALID_TIMESTAMP,
@@ -142,6 +142,7 @@ pub(crate) fn refuse(refused: &Refused) -> Produced {
         Refused::OutOfOrderSequence { .. } => {
             Produced::refused(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER)
         }
+        Refused::BehindFailedBatch => Produced::refused(ErrorCode::KAFKA_STORAGE_ERROR),
         Refused::StaleEpoch { .. } => Produced::refused(ErrorCode::INVALID_PRODUCER_EPOCH),
         Refused::BesideTransaction => Produced::refused(ErrorCode::INVALID_TXN_STATE),
         Refused::SegmentTooSmall => Produced::refused(ErrorCode::RECORD_LIST_TOO_LARGE),

@@ -7,8 +7,8 @@
 //! 3. They take the usual path in their order of arrival when the switch has ended or has taken too long. A log that is
 //!    still closed then rejects them.
 
+use super::Recipient;
 use super::queue::{AppendQueue, Parked, PauseReason, ReadyBatch, Unvalidated};
-use super::{Recipient, RequestContext};
 use crate::mail::{Outbox, ProducePart, Produced};
 use crate::shard::data::Life;
 use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
@@ -136,7 +136,7 @@ impl Partitions {
         &mut self,
         recipient: &Recipient,
         part: &mut ProducePart,
-        request: &RequestContext,
+        version: i16,
         rejection: Produced,
         out: &mut Outbox,
     ) {
@@ -144,7 +144,7 @@ impl Partitions {
             Some(queue) => {
                 let records = std::mem::take(&mut part.records);
                 let part = ProducePart { records, ..*part };
-                queue.park_unvalidated(Unvalidated::Plain(*recipient, part, request.clone()));
+                queue.park_unvalidated(Unvalidated::Plain(*recipient, part, version));
             }
             None => {
                 self.verifications.late_starts.on_refused(part);
@@ -191,8 +191,8 @@ impl Partitions {
         };
         for batch in unvalidated {
             match batch {
-                Unvalidated::Plain(recipient, part, request) => {
-                    self.produce_part(now, recipient, part, &request, out);
+                Unvalidated::Plain(recipient, part, version) => {
+                    self.produce_part(now, recipient, part, version, out);
                 }
                 Unvalidated::Transactional(batch) => self.verify_and_produce(now, batch, out),
             }

@@ -1,10 +1,12 @@
 //! The rules that a batch must meet, and the validation that is too slow for the shard's thread.
 //!
-//! The shard checks the header and the CRC of every batch, and the records of an uncompressed one. A job decompresses a
-//! batch if its topic demands that or another codec, or if the batch is a sample of its connection or its partition. The
-//! batch keeps its place in the append queue meanwhile.
+//! The shard checks the header and the CRC of every batch, and the records of an uncompressed one. A job decompresses and
+//! checks the others, or converts a batch to its topic's codec. The batch keeps its place in the append queue meanwhile.
+//!
+//! With `millstream.produce.validation=batch`, a compressed batch goes to a job only if a rule of its topic concerns single
+//! records, or if its maximum timestamp is implausible.
 
-use super::queue::{Inspection, QueuedBatch, Records, ValidationId};
+use super::queue::{QueuedBatch, Records, ValidationId};
 use crate::batch::{Checked, Codec, Fault, Look, Rules, Target, TimestampType};
 use crate::config::{self, Compression, TopicConfig};
 use crate::io::Pieces;
@@ -12,10 +14,9 @@ use crate::job::Job;
 use crate::limits::INFLATED_BYTES_MAX;
 use crate::mail::{Outbox, Produced};
 use crate::metrics::WaitFor;
-use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
+use crate::shard::data::partitions::{PartitionSlot, Partitions};
 use crate::shard_env::ShardEnv;
 use crate::store::Conversion;
-use crate::store::jobs::Inspect;
 use crate::types::{Now, Timestamp, TopicId};
 
 /// How the batches of one request are validated for one topic.
@@ -108,37 +109,11 @@ impl Partitions {
     ) {
         let id = self.begin_validation(slot, batch);
         let (partition, env) = self.slot_with_env(slot);
-        let (topic, checked, rules) = (partition.id.topic, conversion.checked, conversion.rules);
-        let then = after_job(slot, id, rules);
-        if rules.compressed == Look::Later || checked.has_doubtful_times {
-            submit_validation(env, now, topic, slot, conversion, out, then);
-        } else {
-            let pieces = conversion.pieces;
-            let job = Inspect {
-                pieces,
-                checked,
-                rules,
-            };
-            submit_validation(env, now, topic, slot, job, out, then);
-        }
-    }
-
-    /// Inspects the compressed batches that were queued on the strength of their headers behind a faulty one.
-    fn inspect_skipped(&mut self, now: Now, slot: PartitionSlot, rules: Rules, out: &mut Outbox) {
-        let (partition, env) = self.slot_with_env(slot);
-        let topic = partition.id.topic;
-        partition
-            .append_queue
-            .inspect_skipped(|Records { checked, pieces }| {
-                let id = ValidationId(env.next_ticket());
-                let job = Inspect {
-                    pieces,
-                    checked,
-                    rules,
-                };
-                submit_validation(env, now, topic, slot, job, out, after_job(slot, id, rules));
-                id
-            });
+        let then = move |partitions: &mut Partitions, now, result: JobResult, out: &mut Outbox| {
+            let result = result.map(|(checked, pieces)| Records { checked, pieces });
+            partitions.complete_validation(now, slot, id, result, out);
+        };
+        submit_validation(env, now, partition.id.topic, slot, conversion, out, then);
     }
 
     /// Records the result of a validation, and appends the batches that have waited for it.
@@ -150,38 +125,20 @@ impl Partitions {
         result: Result<Records, Fault>,
         out: &mut Outbox,
     ) {
-        let partition = occupied(&mut self.slots, slot);
-        let completed = partition.append_queue.complete(id, result);
-        let (inspection, result) = completed.expect(STAYS_QUEUED);
-        if let Ok(Records { checked, .. }) = result
-            && checked.timestamp_type == TimestampType::CreateTime
-        {
-            partition.times.saw(&checked.header, checked.max_timestamp);
-        }
-        if let Inspection::Full(checks) = inspection {
+        let is_faulty = result.as_ref().is_err_and(|fault| match fault {
+            // Neither a size limit nor this broker's clock says anything about the client.
+            Fault::TooLarge { .. }
+            | Fault::TooLargeInflated { .. }
+            | Fault::RecordTooLarge { .. } => false,
+            Fault::Records {
+                timestamp: true, ..
+            } => !self.env.clock.is_unconfirmed(now),
+            _ => true,
+        });
+        let is_compressed = self.slot(slot).append_queue.complete(id, result);
+        if is_compressed.expect(STAYS_QUEUED) {
             self.metrics.batches_inspected += 1;
-            match result {
-                Ok(records) => {
-                    if let Some(checks) = checks {
-                        checks.record_pass(&records.checked.header);
-                    }
-                }
-                // Neither a size limit nor this broker's clock says anything about the client.
-                Err(
-                    Fault::TooLarge { .. }
-                    | Fault::TooLargeInflated { .. }
-                    | Fault::RecordTooLarge { .. },
-                ) => {}
-                Err(Fault::Records {
-                    timestamp: true, ..
-                }) if self.env.clock.is_unconfirmed(now) => {}
-                Err(fault) => {
-                    self.metrics.batches_faulty += 1;
-                    if let Some(checks) = checks {
-                        checks.record_fault(now, &partition.topic, fault);
-                    }
-                }
-            }
+            self.metrics.batches_faulty += u64::from(is_faulty);
         }
         self.append_ready(now, slot, out);
     }
@@ -205,21 +162,6 @@ impl Partitions {
 pub(super) const STAYS_QUEUED: &str = "a batch stays queued until its validation ends";
 
 type JobResult = Result<(Checked, Pieces), Fault>;
-
-/// The continuation of the job that validates a queued batch.
-fn after_job(
-    slot: PartitionSlot,
-    id: ValidationId,
-    rules: Rules,
-) -> impl FnOnce(&mut Partitions, Now, JobResult, &mut Outbox) + Send + Sync + 'static {
-    move |partitions, now, result, out| {
-        if result.is_err() {
-            partitions.inspect_skipped(now, slot, rules, out);
-        }
-        let result = result.map(|(checked, pieces)| Records { checked, pieces });
-        partitions.complete_validation(now, slot, id, result, out);
-    }
-}
 
 /// Runs a job on a batch of the partition in that slot, in its topic's turn, and records the wait for the history.
 pub(super) fn submit_validation<J: Job>(

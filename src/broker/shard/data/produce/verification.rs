@@ -5,9 +5,9 @@
 //! - A producer's later batches wait behind the held one. Other producers do not wait.
 //! - A confirmation is void once the transaction's marker is staged or the leader epoch changes.
 
+use super::Recipient;
 use super::late_starts::LateStarts;
 use super::queue::Unvalidated;
-use super::{Recipient, RequestContext};
 use crate::batch::Header;
 use crate::log::TxnMarker;
 use crate::mail::{Outbox, ProduceAsk, ProducePart, Produced, WhyRefused, transactional_header};
@@ -64,7 +64,8 @@ pub(super) struct TransactionalBatch {
     /// Not validated yet: as in Kafka, verification comes first.
     header: Header,
     part: ProducePart,
-    request: RequestContext,
+    /// Of its request.
+    version: i16,
     pub(super) recipient: Recipient,
 }
 
@@ -74,7 +75,7 @@ impl TransactionalBatch {
     }
 
     fn adds_partition(&self) -> bool {
-        self.request.version >= IMPLICIT_ADD_FROM
+        self.version >= IMPLICIT_ADD_FROM
     }
 
     /// Whether the batch has to wait for its coordinator. Fails if it would have to, and cannot succeed.
@@ -240,10 +241,7 @@ impl Partitions {
     ) {
         let gather = self.responses.open_produce(from, ask.parts.len());
         let acks = Acks::new(ask.acks, ask.timeout_ms, now);
-        let request = RequestContext {
-            version: ask.version,
-            checks: ask.checks,
-        };
+        let version = ask.version;
         for part in ask.parts {
             let place = Place::Gathered {
                 gather,
@@ -256,12 +254,12 @@ impl Partitions {
                         transactional_id: transactional_id.clone(),
                         header,
                         part,
-                        request: request.clone(),
+                        version,
                         recipient,
                     };
                     self.verify_and_produce(now, batch, out);
                 }
-                None => self.produce_part(now, recipient, part, &request, out),
+                None => self.produce_part(now, recipient, part, version, out),
             }
         }
     }
@@ -283,7 +281,7 @@ impl Partitions {
         let (env, leaders) = (&mut self.env, &mut self.leader_channel);
         match batch.needs_verification(partition, env) {
             Ok(true) => self.verifications.hold(partition, env, leaders, now, batch),
-            Ok(false) => self.produce_part(now, batch.recipient, batch.part, &batch.request, out),
+            Ok(false) => self.produce_part(now, batch.recipient, batch.part, batch.version, out),
             Err(error) => batch.reject(&mut self.responses, error, out),
         }
     }
@@ -319,7 +317,7 @@ impl Partitions {
                     .check_verified(partition, now, held.leader_epoch, &batch)
             });
             match checked {
-                Ok(()) => self.produce_part(now, batch.recipient, batch.part, &batch.request, out),
+                Ok(()) => self.produce_part(now, batch.recipient, batch.part, batch.version, out),
                 Err(error) => self.reject_or_await_switch(batch, error, out),
             }
         }
@@ -399,7 +397,7 @@ pub(super) fn error_after(marker: &TxnMarker, epoch: ProducerEpoch) -> ErrorCode
 fn verification_failure(cause: ErrorCode, batch: &TransactionalBatch) -> Produced {
     let error = match cause {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
-        ErrorCode::TRANSACTION_ABORTABLE if batch.request.version < ABORTABLE_FROM => {
+        ErrorCode::TRANSACTION_ABORTABLE if batch.version < ABORTABLE_FROM => {
             ErrorCode::INVALID_TXN_STATE
         }
         ErrorCode::CONCURRENT_TRANSACTIONS if batch.adds_partition() => cause,

@@ -8,10 +8,6 @@ use crate::types::Timestamp;
 use millstream_model::fixtures::test_partition;
 
 const PAUSES: [PauseReason; 2] = [PauseReason::RemoteTierCheck, PauseReason::DirectorySwitch];
-const REQUEST: RequestContext = RequestContext {
-    version: 9,
-    checks: None,
-};
 const GZIP: i16 = 1;
 const TRANSACTIONAL: i16 = 0x10;
 
@@ -30,7 +26,6 @@ enum State {
 struct Row {
     state: State,
     is_compressed: bool,
-    is_inspected: bool,
     /// A transactional producer, whose epoch is 1.
     producer: Option<ProducerId>,
     cancellation: Option<ErrorCode>,
@@ -112,7 +107,6 @@ impl World {
         let row = Row {
             state,
             is_compressed: self.is_heads(),
-            is_inspected: state != State::Valid,
             producer: (self.is_heads() && !matches!(state, State::Paused(_)))
                 .then(|| ProducerId(self.random.below(2) as i64)),
             cancellation: None,
@@ -120,7 +114,7 @@ impl World {
         let number = self.rows.len();
         self.rows.push(row);
         let records = records(number, row);
-        let batch = QueuedBatch::new(recipient(number), &records.checked, &REQUEST);
+        let batch = QueuedBatch::new(recipient(number), &records.checked);
         (batch, records)
     }
 
@@ -131,8 +125,7 @@ impl World {
             _ => Err(Fault::NoBatch),
         };
         let completed = self.queue.complete(id, result);
-        let is_full = completed.map(|(inspection, _)| matches!(inspection, Inspection::Full(_)));
-        assert_eq!(is_full, number.map(|it| self.rows[it].is_compressed));
+        assert_eq!(completed, number.map(|it| self.rows[it].is_compressed));
         if let Some(number) = number {
             self.rows[number].state = if is_valid {
                 State::Valid
@@ -170,23 +163,6 @@ impl World {
         if let Some(number) = number {
             self.rows[number].state = State::Validating(id);
         }
-    }
-
-    fn inspect_skipped(&mut self) {
-        let mut begun = Vec::new();
-        self.queue.inspect_skipped(|records| {
-            begun.push(number_in(&records));
-            ValidationId(self.ids + begun.len() as u64)
-        });
-        let mut expected = Vec::new();
-        for (number, row) in self.rows.iter_mut().enumerate() {
-            if row.state == State::Valid && row.is_compressed && !row.is_inspected {
-                self.ids += 1;
-                (row.state, row.is_inspected) = (State::Validating(ValidationId(self.ids)), true);
-                expected.push(number);
-            }
-        }
-        assert_eq!(begun, expected);
     }
 
     fn resume(&mut self, reason: PauseReason) {
@@ -252,7 +228,7 @@ impl World {
                 partition: test_partition(1, 0),
                 records: Pieces::default(),
             };
-            (self.queue).park_unvalidated(Unvalidated::Plain(recipient(number), part, REQUEST));
+            (self.queue).park_unvalidated(Unvalidated::Plain(recipient(number), part, 9));
         }
         self.check();
         // A log reopens only after its queue has run empty.
@@ -308,8 +284,7 @@ impl World {
                 (self.rows.iter_mut()).for_each(|row| row.cancellation = Some(error));
             }
             7 => self.write_marker(),
-            8 => self.inspect_skipped(),
-            9 => self.remove(id),
+            8..10 => self.remove(id),
             10..12 => self.switch(),
             12..14 => self.await_ids(id),
             14..17 => self.end_lookup(id),
