@@ -302,6 +302,81 @@ fn a_consumer_is_not_sent_a_first_batch_whose_base_offset_has_grown() {
     assert_eq!(fetched.response.error_code, ErrorCode::CORRUPT_MESSAGE);
 }
 
+/// The offsets that a consumer gets from offset 0 on, and the error that stops it.
+fn fetch_until_error(broker: &Broker, topic: &Topic) -> (Vec<i64>, ErrorCode) {
+    let (mut client, mut offsets) = (broker.client(), Vec::<i64>::new());
+    loop {
+        let fetched = client.fetch(topic, 0, offsets.last().map_or(0, |last| last + 1));
+        if fetched.records.is_empty() {
+            return (offsets, fetched.response.error_code);
+        }
+        offsets.extend(scan(&fetched.records).map(|(_, header)| header.base_offset.0));
+    }
+}
+
+#[test]
+fn a_consumer_stops_at_a_flipped_base_offset_in_the_middle_of_a_range() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    // Too high within the segment and beyond it, and too low.
+    let flips = [(7, 64), (6, 4), (7, 4)].map(|(byte, mask)| {
+        let topic = broker.topic(&format!("t{byte}-{mask}"), 1);
+        let position = 5 * fill(&broker, &topic) + byte;
+        (first_segment(&broker, &topic), position, mask, topic)
+    });
+    broker.stop();
+    let broker = Broker::start(&directory, &[SEGMENT_BYTES]);
+    for (segment, position, mask, topic) in flips {
+        flip(&segment, position, mask);
+        let (offsets, error) = fetch_until_error(&broker, &topic);
+        assert_eq!(offsets, [0, 1, 2, 3, 4], "{}", topic.name);
+        assert_eq!(error, ErrorCode::CORRUPT_MESSAGE);
+    }
+}
+
+#[test]
+fn a_segment_that_is_overwritten_in_place_is_not_served_and_is_repaired() {
+    let mut three = Three::start(&[SEGMENT_BYTES]);
+    let topic = three.topic_on("t", &[2, 3]);
+    (0..2).for_each(|_| _ = fill(three.broker(2), &topic));
+    let (files, intact) = (segments(three.broker(2), &topic), three.log(2, &topic));
+    three.take(2).stop();
+    three.start_broker(2);
+    wait_for_isr(&three, &topic, 2);
+    // Its batches are intact, and as large as those that they replace.
+    let mut first = OpenOptions::new().write(true).open(&files[0]).unwrap();
+    std::io::copy(&mut fs::File::open(&files[1]).unwrap(), &mut first).unwrap();
+    until(
+        || {
+            let (offsets, _) = fetch_until_error(three.broker(2), &topic);
+            assert!(offsets.iter().copied().eq(0..offsets.len() as i64));
+            offsets.len()
+        },
+        |count| *count == 2 * BATCHES,
+    );
+    assert!(three.log(2, &topic) == intact);
+}
+
+#[test]
+fn a_reopened_log_finds_its_corrupt_ranges_again() {
+    let directory = Directory::new();
+    let settings = [SEGMENT_BYTES, "millstream.file.check.interval.ms=100"];
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("t", 1);
+    let size = fill(&broker, &topic);
+    (0..2).for_each(|_| _ = fill(&broker, &topic));
+    let files = segments(&broker, &topic);
+    broker.stop();
+    flip(&files[0], 5 * size + 7, 64);
+    let broker = Broker::start(&directory, &settings);
+    fetch_until_error(&broker, &topic);
+    let reports = || (broker.said().matches("offsets 5 to 5 of t-0 are corrupt")).count();
+    until(reports, |count| *count == 1);
+    // The broker reopens a log that has lost a segment.
+    fs::remove_file(&files[2]).unwrap();
+    until(reports, |count| *count == 2);
+}
+
 #[test]
 fn a_consumer_gets_the_true_base_offset_of_a_recent_first_batch() {
     let directory = Directory::new();

@@ -18,6 +18,8 @@ pub(crate) struct Damage {
     pub(crate) lost: Vec<Range<Offset>>,
     /// The log was opened as if the files had these.
     pub(crate) headers: Vec<RestoredHeader>,
+    /// Where corrupt ranges began before the log was reopened.
+    pub(crate) formerly_corrupt: Vec<Offset>,
 }
 
 /// The true header of a batch in which a bit outside the CRC has flipped.

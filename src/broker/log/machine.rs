@@ -2,6 +2,7 @@
 //! else says what is complete.
 
 use super::aborted::Aborted;
+use super::batch_order::Trusted;
 use super::derive::{Derived, Entered};
 use super::epochs::Epochs;
 use super::failed_batches::FailedBatches;
@@ -140,6 +141,7 @@ pub struct Log {
     /// The markers that have ended a transaction and are not committed, by its first offset.
     pub(super) ended: SortedMap<Offset, Offset>,
     pub(super) recent: Recent,
+    pub(crate) trusted: Trusted,
     pub(super) indexes: IndexCache,
     pub(super) staged: VecDeque<StagedBatch>,
     pub(super) ahead: Tail,
@@ -293,6 +295,7 @@ impl Log {
     ) -> Log {
         let mut log = Log {
             recent: Recent::new(config.recent_batches),
+            trusted: Trusted::default(),
             indexes: IndexCache::new(config.index_cache_bytes),
             ahead: active.tail,
             high: Mark {
@@ -732,6 +735,7 @@ impl Log {
         };
         let (first, last) = (header.base_offset, header.last_offset());
         self.recent.push(first, last, place);
+        self.trusted.on_append(first, batch.now);
         if batch.producer == ProducerAhead::Counted {
             Log::uncount(&mut self.producers_ahead, header.producer_id);
         }

@@ -22,6 +22,7 @@
 pub(crate) mod abort_checksums;
 mod aborted;
 mod agreed_start;
+mod batch_order;
 mod checkpoint;
 mod chunks;
 mod compaction;
@@ -59,6 +60,7 @@ mod verify;
 
 pub use aborted::{ABORTED_ENTRY_BYTES, Aborted, parse_aborted};
 pub(crate) use agreed_start::{AgreedStart, NoSource, ReplicaRole, StartCause, StartFile};
+pub(crate) use batch_order::{OrderCheck, SegmentBytes};
 pub use checkpoint::{
     OffsetCheckpoint, offsets_text, parse_offsets, parse_partition_metadata,
     partition_metadata_text,

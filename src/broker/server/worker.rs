@@ -374,6 +374,7 @@ impl Worker {
     pub fn begin_round(&mut self, now: Now) {
         self.came_us = now.monotonic_us;
         self.metrics.slow.tick(now);
+        self.shard.begin_round(now);
     }
 
     /// Takes one event. What earlier events of the same round left in the outbox stays there.

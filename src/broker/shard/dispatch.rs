@@ -288,6 +288,11 @@ impl Shard {
         }
     }
 
+    #[inline]
+    pub(crate) fn begin_round(&mut self, now: Now) {
+        self.readers.round_ms = now.wall.0;
+    }
+
     /// A round of events has been dealt with: what they brought together is begun together.
     pub(crate) fn finish_round(&mut self, now: Now, out: &mut Outbox) {
         if self.coordinators.has_ready_loads(&self.readers) {

@@ -11,7 +11,8 @@ use crate::integrity::{FileCheck, Integrity, Repairs};
 use crate::io::{Disk, File, FileRange, OpenMode};
 use crate::job::jobs;
 use crate::log::{
-    self, Corruption, FileKind, IntactPrefix, Segment, Source, Summary, Verifier, Walk,
+    self, Corruption, FileKind, IntactPrefix, OrderCheck, Segment, SegmentBytes, Source, Summary,
+    Verifier, Walk,
 };
 use crate::types::{Offset, Timestamp};
 use bytes::Bytes;
@@ -95,6 +96,11 @@ impl Store {
         first.is_some_and(|first| first.base_offset > want.offset && !first.is_legacy())
             && !self.log.config().compact
             && !self.log.may_hold_emptied(slice.segment)
+    }
+
+    /// The batches in that range have their offsets in order.
+    pub(crate) fn order_checked(&mut self, range: SegmentBytes, now: Timestamp) {
+        self.log.trusted.on_checked(range, now);
     }
 
     /// Whether the names of its segments stand for the files that the log describes.
@@ -340,6 +346,11 @@ jobs! {
     /// Verifies what a follower is about to be sent.
     VerifySlice(disk, verifier: Box<Verifier>, file: File, bytes: Range<u64>, offset: Offset) in Disk -> io::Result<IntactPrefix> {
         verifier.intact_prefix(&FileSource::new(disk, file)?, bytes, offset)
+    }
+
+    /// Checks the base offsets of what a consumer is about to be sent.
+    CheckOrder(disk, check: OrderCheck, file: File) in Disk -> io::Result<u64> {
+        check.ordered_bytes(&FileSource::new(disk, file)?)
     }
 
     /// Whether a batch that begins in the range has records of a transaction.

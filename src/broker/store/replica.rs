@@ -144,6 +144,13 @@ impl Store {
     pub(crate) fn inherit(&mut self, before: &Store, out: &mut Operations) {
         self.succeed(before);
         self.damage.inherit(&before.damage);
+        // Their segments may have been truncated or replaced, so the ranges are verified again instead of copied.
+        for corruption in before.integrity().corruptions() {
+            if !corruption.bytes.is_empty() && corruption.offsets.start < self.log.log_end() {
+                let damage = self.log.damage.get_or_insert_default();
+                damage.formerly_corrupt.push(corruption.offsets.start);
+            }
+        }
         self.inherit_trust(before);
         self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();

@@ -65,6 +65,7 @@ impl IntegrityService {
             let store = &mut partitions.slot(slot).store;
             store.repairs().add_lost_range(offsets);
         }
+        self.scrubber.verify_again(id, damage.formerly_corrupt);
         if let Some(entry) = damage.quarantine_entry {
             self.salvages.add_entry(partitions, id, entry);
         }

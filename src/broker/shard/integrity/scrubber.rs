@@ -4,6 +4,7 @@
 //! Reads that may have met corruption are checked in turn with those steps. With several log directories, one whose job
 //! takes long is passed over until that ends.
 
+use crate::integrity::Suspect;
 use crate::job::jobs;
 use crate::log::{FileKind, OpenTransactions, file_name};
 use crate::mail::Outbox;
@@ -59,6 +60,8 @@ pub(crate) struct Scrubber {
     awaited: Option<usize>,
     /// The log directories with an overdue job.
     overdue: SortedSet<usize>,
+    /// Where reopened logs were corrupt. Unlike suspect reads, these are not displaced by later ones.
+    formerly_corrupt: Vec<Suspect>,
     /// The last step was for a suspect read.
     has_checked_suspect: bool,
     pub(crate) bytes: u64,
@@ -81,11 +84,13 @@ jobs! {
 
 impl Scrubber {
     pub(crate) fn poll_timeout(&self, readers: &Readers) -> Option<u64> {
-        Some(if readers.suspects.is_empty() {
-            self.budget_us.max(self.search_us)
-        } else {
-            self.budget_us
-        })
+        Some(
+            if readers.suspects.is_empty() && self.formerly_corrupt.is_empty() {
+                self.budget_us.max(self.search_us)
+            } else {
+                self.budget_us
+            },
+        )
     }
 
     /// When the log's last complete scrub ended.
@@ -98,6 +103,12 @@ impl Scrubber {
         let progress = self.progress.entry(id).or_default();
         (progress.ended, progress.next) = (None, progress.next.map(|next| next.min(segment)));
         (self.has_started, self.search_us) = (true, 0);
+    }
+
+    /// Has the batches at these offsets verified before any suspect read.
+    pub(super) fn verify_again(&mut self, id: PartitionId, offsets: Vec<Offset>) {
+        let suspects = offsets.into_iter().map(|offset| Suspect { id, offset });
+        self.formerly_corrupt.extend(suspects);
     }
 
     pub(crate) fn forget(&mut self, id: PartitionId) {
@@ -134,7 +145,10 @@ impl Scrubber {
         self.overdue.extend(self.awaited.take());
         let is_scrub_due = self.search_us <= now.monotonic_us;
         if !(is_scrub_due && std::mem::take(&mut self.has_checked_suspect))
-            && let Some(suspect) = readers.suspects.pop()
+            && let Some(suspect) = self
+                .formerly_corrupt
+                .pop()
+                .or_else(|| readers.suspects.pop())
         {
             self.has_checked_suspect = true;
             if let Some(partition) = partitions.by_id(suspect.id)

@@ -3,6 +3,7 @@
 
 mod followers;
 mod offsets;
+mod order;
 mod read;
 mod remote;
 mod results;
@@ -57,6 +58,8 @@ pub(crate) struct Readers {
     /// Reads for the scrubber to take.
     pub(crate) suspects: Suspects,
     remote: remote::RemoteReads,
+    /// When the shard's current round began, on the wall clock.
+    pub(crate) round_ms: i64,
 }
 
 impl Readers {

@@ -5,6 +5,7 @@
 
 use super::Readers;
 use super::followers::Fetcher;
+use super::order::Order;
 use super::results::{read_end, read_slice, read_state};
 use crate::integrity::{Admission, Read, Reader};
 use crate::limits::SPARE_HEADER_BUFFERS_MAX;
@@ -40,6 +41,7 @@ pub(crate) struct LookUp {
     begins_late: bool,
     /// Their headers have shown that none belongs to a transaction.
     pub(super) has_no_transactions: bool,
+    pub(super) order: Order,
 }
 
 /// Where the result goes.
@@ -93,6 +95,7 @@ impl LookUp {
             is_repeated: false,
             begins_late: false,
             has_no_transactions: false,
+            order: Order::Unchecked,
         }
     }
 
@@ -289,9 +292,10 @@ impl Readers {
         &mut self,
         partitions: &mut Partitions,
         slot: PartitionSlot,
-        lookup: LookUp,
+        mut lookup: LookUp,
         out: &mut Outbox,
     ) {
+        lookup.order = Order::Unchecked;
         let found = partitions
             .slot(slot)
             .store
@@ -311,6 +315,15 @@ impl Readers {
         let may_be_aborted = lookup.want.isolation == Isolation::ReadCommitted
             && !std::mem::take(&mut lookup.has_no_transactions);
         let result = match found {
+            // Replicas, coordinators and share partitions check the batches themselves.
+            Found::Slice(slice)
+                if lookup.order == Order::Unchecked
+                    && lookup.is_of_fetch()
+                    && !lookup.is_of_follower()
+                    && !self.trusts_order(partition.store.log(), &slice, lookup.want.offset) =>
+            {
+                return self.check_order(partitions, slot, lookup, slice, out);
+            }
             Found::Slice(slice)
                 if may_be_aborted
                     && partition
@@ -318,12 +331,16 @@ impl Readers {
                         .log()
                         .has_unconfirmed_aborts(lookup.want.offset.max(slice.segment)) =>
             {
+                if lookup.order == Order::Unchecked {
+                    lookup.order = Order::Checked;
+                }
                 return self.read_unconfirmed(partitions, slot, lookup, slice, out);
             }
             // A replica needs batches without records, too: they hold their producers' sequences.
             Found::Slice(slice)
                 if partition.store.log().may_hold_emptied(slice.segment)
-                    && !lookup.is_of_follower() =>
+                    && !lookup.is_of_follower()
+                    && lookup.order != Order::Doubted =>
             {
                 let (id, log_dir, range) = (partition.id, partition.log_dir, slice.range.clone());
                 return self.submit(
@@ -341,7 +358,7 @@ impl Readers {
                 let read = Read::Batches {
                     offset,
                     segment: slice.segment,
-                    begins_late: lookup.begins_late,
+                    begins_late: lookup.begins_late || lookup.order == Order::Doubted,
                 };
                 match partition.store.integrity().admit(reader, read) {
                     Admission::Serve if reader != Reader::Consumer => {

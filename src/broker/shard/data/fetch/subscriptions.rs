@@ -261,7 +261,10 @@ impl Subscription {
                 .store
                 .log()
                 .has_unconfirmed_aborts(self.part.offset);
-        if may_redirect || is_unconfirmed || partition.store.is_shut() {
+        // The end of a long transaction releases records whose base offsets have to be checked.
+        let is_old = feed.params.isolation != Isolation::Replica
+            && !(partition.store.log()).is_among_last_appends(self.part.offset);
+        if may_redirect || is_unconfirmed || is_old || partition.store.is_shut() {
             return None;
         }
         let want = Want {

@@ -1,6 +1,7 @@
 //! Verifies what a read has found, where `integrity::reads` demands that before it is served.
 
 use super::Readers;
+use super::order::Order;
 use super::read::LookUp;
 use super::results::read_slice;
 use crate::integrity::Suspect;
@@ -68,8 +69,9 @@ impl Readers {
         };
         let (partition, env) = partitions.slot_with_env(slot);
         slice.range.length = prefix.length;
+        let is_placed = prefix.has_offset && lookup.order != Order::Doubted;
         // A compaction that is swapping segments has made the gap itself.
-        if prefix.length > 0 && (prefix.has_offset || !partition.store.is_verifiable()) {
+        if prefix.length > 0 && (is_placed || !partition.store.is_verifiable()) {
             let result = read_slice(partition, &lookup.want, slice);
             return self.read_done(partitions, &lookup, result, out);
         }
@@ -91,7 +93,7 @@ impl Readers {
         );
     }
 
-    /// The slice has no intact batch, or begins behind a gap.
+    /// The slice has no intact batch, begins behind a gap, or contradicts a neighbour.
     fn offset_verified(
         &mut self,
         partitions: &mut Partitions,
