@@ -70,8 +70,6 @@ pub struct Decoded {
 /// A payload that can be read in another way too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Doubt {
-    /// It fits its Avro schema with and without a prefix, and was read by this framing.
-    Framing(Framing),
     /// Its indexes lead to this Protobuf message if the entries of maps are counted, as Python's serializer does.
     Message(String),
     /// It names this schema, and was read by another Avro schema of the registry.
@@ -81,12 +79,6 @@ pub enum Doubt {
 impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Doubt::Framing(Framing::Prefix) => {
-                f.write_str("it is read with a prefix, but also fits the schema without one")
-            }
-            Doubt::Framing(_) => {
-                f.write_str("it is read without a prefix, but also fits the schema with one")
-            }
             Doubt::Message(name) => write!(f, "if Python's serializer wrote it, it is a {name}"),
             Doubt::Schema(id) => write!(f, "it names schema {id}, but is read by the chosen one"),
         }
@@ -169,6 +161,11 @@ impl Decoder<'_> {
             Some(id) => LookupError::Unusable(format!("it does not fit schema {id}: {error}")),
             None => LookupError::Unusable(format!("it does not fit the schema: {error}")),
         };
+        let ambiguous = || {
+            LookupError::Unusable(
+                "it fits the schema with and without a prefix; choose a framing".into(),
+            )
+        };
         let (format, framing) = match payload.side {
             Side::Key => (&self.key, self.framings[0]),
             Side::Value => (&self.value, self.framings[1]),
@@ -196,7 +193,8 @@ impl Decoder<'_> {
                 decoded.map_err(|error| failed(Some(id), error))?
             }
             Format::Schema(schema, message) => {
-                decode_chosen(schema, message.as_deref(), payload, framing, Framing::Bare)
+                decode_chosen(schema, message.as_deref(), payload, framing)
+                    .ok_or_else(ambiguous)?
                     .map_err(|error| failed(None, error))?
             }
             Format::Registered(selector, message) => {
@@ -206,7 +204,8 @@ impl Decoder<'_> {
                     .find(&selector.clone().unwrap_or_else(of_topic))?;
                 let schema_id = found.ids.first().copied();
                 let (schema, message) = (&found.schema, message.as_deref());
-                let decoded = decode_chosen(schema, message, payload, framing, Framing::Prefix);
+                let decoded =
+                    decode_chosen(schema, message, payload, framing).ok_or_else(ambiguous)?;
                 let decoded = decoded.map_err(|error| failed(schema_id, error))?;
                 // Avro data has no tags, so another version's fields would take each other's values.
                 let is_other = |named: &SchemaId| {
@@ -268,41 +267,37 @@ impl<'a> Frame<'a> {
 
 /// Decodes by a schema that the user has chosen.
 ///
-/// A bare Avro datum can begin like a prefix; Protobuf and JSON cannot. Without a `framing`, a payload that fits both ways
-/// is read by `usual`, which is how `produce` writes that schema, and is marked as doubtful.
+/// A bare Avro datum can begin like a prefix; Protobuf and JSON cannot. Returns `None` for a payload that fits both ways,
+/// unless there is a `framing`.
 fn decode_chosen(
     schema: &Schema,
     message: Option<&str>,
     payload: &Payload<'_>,
     framing: Option<Framing>,
-    usual: Framing,
-) -> json::Result<Decoded> {
+) -> Option<json::Result<Decoded>> {
     let bare = || decode_datum(schema, message, None, None, payload.bytes);
     let (frame, place) = match framing {
-        Some(Framing::Bare) => return bare(),
+        Some(Framing::Bare) => return Some(bare()),
         Some(Framing::Prefix) => (Frame::in_prefix(payload), "a prefix"),
         Some(Framing::Header) => (Frame::in_header(payload), "a header"),
         None => (Frame::of(payload), ""),
     };
     let frame = match frame {
         Some(frame) => frame,
-        None if framing.is_none() => return bare(),
-        None => return Err(Mismatch::new(format!("it has no schema id in {place}"))),
+        None if framing.is_none() => return Some(bare()),
+        None => {
+            return Some(Err(Mismatch::new(format!(
+                "it has no schema id in {place}"
+            ))));
+        }
     };
     if framing.is_some() || frame.header_rest.is_some() || !matches!(schema.0, Compiled::Avro(_)) {
-        return frame.decode(schema, message);
+        return Some(frame.decode(schema, message));
     }
     match (frame.decode(schema, message), bare()) {
-        (Ok(prefixed), Ok(bare)) => Ok(Decoded {
-            doubt: Some(Doubt::Framing(usual)),
-            ..if usual == Framing::Bare {
-                bare
-            } else {
-                prefixed
-            }
-        }),
-        (Ok(only), Err(_)) | (Err(_), Ok(only)) => Ok(only),
-        (Err(error), Err(_)) => Err(error),
+        (Ok(_), Ok(_)) => None,
+        (Ok(only), Err(_)) | (Err(_), Ok(only)) => Some(Ok(only)),
+        (Err(error), Err(_)) => Some(Err(error)),
     }
 }
 

@@ -22,6 +22,13 @@ fn run(broker: &Broker, arguments: &str, input: &str) -> Ran {
     run_at(broker, &arguments, input.as_bytes())
 }
 
+/// The output of a `consume` that has met records which it cannot decode.
+fn partly_decoded(ran: Ran) -> String {
+    let is_failure = ran.code == 1 && ran.err.ends_with("some records were not decoded\n");
+    assert!(is_failure, "{ran:?}");
+    ran.out
+}
+
 /// Writes `ORDER` into a registry's topic.
 pub fn register(broker: &Broker, topic: &str, subject: &str, id: i32) {
     let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1 });
@@ -140,14 +147,15 @@ fn produce_takes_what_consume_prints() {
 
     let printed = run("consume copy-from -e -s key --key-format int64", "");
     let unknown = "offset 4: the value is not decoded: the topic copy-schemas has no schema 8\n";
-    assert!(printed.err.ends_with(unknown), "{printed:?}");
+    assert!(printed.err.contains(unknown), "{printed:?}");
     let fourth = r#"{"id":1,"day":"1970-01-01"}"#;
     assert_eq!(
-        printed.ok(),
+        partly_decoded(printed),
         format!("-1\t{FIRST}\n2\t\n3\t{FIRST}\n4\t{fourth}\n\t00000000080200\n")
     );
 
-    let lines = run("consume copy-from -e --json --key-format int64", "").ok();
+    partly_decoded(run("consume copy-from -e --group copiers", ""));
+    let lines = partly_decoded(run("consume copy-from -e --json --key-format int64", ""));
     assert!(
         lines.contains(&format!(
             r#""key":-1,"key_decoded":"int64","value":{FIRST},"value_schema_id":7,"value_decoded":"Avro","headers":[]"#
@@ -332,10 +340,10 @@ fn a_registry_is_asked_once_per_schema_and_its_failures_are_named() {
     ] {
         let printed = consume(&url);
         assert!(
-            printed.err.contains(reason) && printed.err.lines().count() == 1,
+            printed.err.contains(reason) && printed.err.lines().count() == 2,
             "{printed:?}"
         );
-        assert!(printed.ok().starts_with("00000000010200\n"));
+        assert!(partly_decoded(printed).starts_with("00000000010200\n"));
     }
     silent.set_nonblocking(true).unwrap();
     assert_eq!(silent.incoming().map_while(Result::ok).count(), 1);
@@ -388,12 +396,10 @@ fn roundings_and_doubts_are_reported_once_and_blank_lines_are_skipped() {
         )
     );
     let stored = format!("{}\n", line.replace("1.23456789012", "1.2345679")).repeat(2);
-    let doubted = with_file("consume doubts -e", "");
-    let warning = "offset 0: the value may be wrong: it is read without a prefix, but also fits the schema with one; --framing decides\n";
-    assert!(
-        doubted.err.ends_with(warning) && doubted.out == stored,
-        "{doubted:?}"
-    );
+    let ambiguous = with_file("consume doubts -e", "");
+    let reason = "offset 0: the value is not decoded: it fits the schema with and without a prefix";
+    assert!(ambiguous.err.contains(reason), "{ambiguous:?}");
+    assert!(!partly_decoded(ambiguous).contains('{'));
     let decided = with_file("consume doubts -e --framing none", "");
     assert_eq!((decided.out, decided.err), (stored, String::new()));
     assert!(

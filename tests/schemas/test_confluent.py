@@ -243,7 +243,7 @@ class Confluent(unittest.TestCase):
 
     def test_unknown_id(self):
         write("unknown", lambda value, _: value, b"\0\0\0\x10\0\x02")
-        printed = millstream("consume", "unknown", "--exit", "--schema-registry", REGISTRY)
+        printed = millstream("consume", "unknown", "--exit", "--schema-registry", REGISTRY, check=False)
         self.assertEqual(printed.stdout, "000000100002\n")
         self.assertIn("has no schema 4096", printed.stderr)
 

@@ -83,19 +83,11 @@ fn framing_decides_where_a_datum_fits_with_and_without_a_prefix() {
         read(&mut decoder, &payload(Side::Value, bytes))
     };
     let (file, subject) = (compile(schema), Format::Registered(None, None));
-    for (format, framing, text, doubt) in [
-        (&file, None, bare, Some(Doubt::Framing(Framing::Bare))),
-        (&file, Some(Framing::Bare), bare, None),
-        (&file, Some(Framing::Prefix), prefixed, None),
-        (
-            &subject,
-            None,
-            prefixed,
-            Some(Doubt::Framing(Framing::Prefix)),
-        ),
-        (&subject, Some(Framing::Bare), bare, None),
-    ] {
-        assert_eq!(by(format, framing, &both), Ok((text.into(), doubt)));
+    for format in [&file, &subject] {
+        assert_fails(by(format, None, &both), "with and without a prefix");
+        for (framing, text) in [(Framing::Bare, bare), (Framing::Prefix, prefixed)] {
+            assert_eq!(by(format, Some(framing), &both), Ok((text.into(), None)));
+        }
     }
     assert_eq!(by(&file, None, &only_prefixed).unwrap().1, None);
     assert_fails(

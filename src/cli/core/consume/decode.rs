@@ -1,7 +1,8 @@
-//! `consume --decode`: keys and values as text. What does not decode is printed as hex, and stderr says why.
+//! `consume --decode`: keys and values as text. What does not decode is printed as hex, stderr says why, and the command
+//! fails when it ends.
 
 use super::format::Consumed;
-use crate::failure::warn;
+use crate::failure::{Failure, warn};
 use millstream::sorted::SortedSet;
 use millstream_schemas::{Decoded, Decoder, Doubt, Format, Outcome, Payload, Side, hex};
 
@@ -11,12 +12,25 @@ const WARNINGS_MAX: usize = 20;
 pub(super) struct Decoding {
     decoder: Decoder<'static>,
     reported: SortedSet<String>,
+    has_failed: bool,
 }
 
 impl Decoding {
     pub(super) fn new(decoder: Decoder<'static>) -> Decoding {
         let reported = SortedSet::new();
-        Decoding { decoder, reported }
+        Decoding {
+            decoder,
+            reported,
+            has_failed: false,
+        }
+    }
+
+    /// Fails if any key or value was not decoded.
+    pub(super) fn result(&self) -> Result<(), Failure> {
+        match self.has_failed {
+            true => Err(Failure::new("some records were not decoded")),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn outcome(&mut self, record: &Consumed<'_>, side: Side) -> Outcome {
@@ -33,13 +47,13 @@ impl Decoding {
         let name = side.name();
         match &outcome {
             Outcome::Failed(reason) => {
+                self.has_failed = true;
                 self.report(record, format!("the {name} is not decoded: {reason}"))
             }
             Outcome::Decoded(Decoded {
                 doubt: Some(doubt), ..
             }) => {
                 let remedy = match doubt {
-                    Doubt::Framing(_) => "--framing decides".to_owned(),
                     Doubt::Message(_) => format!("--{name}-message decides"),
                     Doubt::Schema(_) => format!("--{name}-schema auto uses each record's own"),
                 };
@@ -61,6 +75,7 @@ impl Decoding {
             Outcome::Decoded(decoded) => return Some(decoded.text),
             Outcome::Raw if !is_auto || is_text(bytes) => return None,
             Outcome::Raw => {
+                self.has_failed = true;
                 let reason = format!(
                     "the {0} is not decoded: it is not text and names no schema; see --{0}-format",
                     side.name()

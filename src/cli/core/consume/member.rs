@@ -122,7 +122,10 @@ impl Consume {
             true => Ok(()),
             false => member.leave(),
         };
-        read.and(flushed).and(committed).and(left)
+        read.and(flushed)
+            .and(committed)
+            .and(left)
+            .and(printer.result())
     }
 
     fn join(

@@ -162,7 +162,7 @@ pub struct Consume {
     read_committed: bool,
 
     /// Decode keys and values by the schemas that they name, and those of __consumer_offsets and __share_group_state.
-    /// What does not decode is printed as hex. Implied by --schema-registry and --schema-topic.
+    /// What does not decode is printed as hex, and the exit status is 1. Implied by --schema-registry and --schema-topic.
     #[arg(long, alias = "use-schema-registry", help_heading = "Schemas")]
     decode: bool,
 
@@ -230,7 +230,7 @@ impl Consume {
                 break;
             }
         }
-        Ok(())
+        printer.result()
     }
 
     /// Moves the end of a range from `from` to `until`, and checks it.

@@ -64,6 +64,11 @@ impl Printer {
         self.out.flush()
     }
 
+    /// Fails if any record was not decoded.
+    pub(super) fn result(&self) -> Result<(), Failure> {
+        self.decoding.as_ref().map_or(Ok(()), Decoding::result)
+    }
+
     /// Whether the output is the same text for every record.
     pub(super) fn is_constant(&self) -> bool {
         !self.out.json && !self.template.has_placeholder()

@@ -84,7 +84,11 @@ impl Consume {
             Err(failure) if failure.is_connection() => Ok(()),
             _ => member.close(),
         };
-        member.output.failure.map_or(read.and(closed), Err)
+        let decoded = member.output.printer.result();
+        member
+            .output
+            .failure
+            .map_or(read.and(closed).and(decoded), Err)
     }
 }
 
