@@ -57,7 +57,6 @@ IDLE_TOPIC_PARTITIONS = 2000
 # The rules of `bench`, for the runs that are not part of a sweep.
 REST_SAMPLE_SECONDS, REST_SAMPLES_MAX, REST_CORES_MAX = 0.25, 20, 0.15
 EPOLL = "epoll"
-VALIDATING = "Millstream, validating"
 FIRST_SECONDS = 4
 NEW_PARTITIONS_SECONDS = 15
 # A record's key and header, and the header of a batch that has no other record.
@@ -453,8 +452,8 @@ class Session:
             line += " (a run had NO IDLE TIME)"
         self.ratios.append(line)
 
-    def against_kafka(self, column: str, case: str, goal: str = "", system: str = "Millstream") -> None:
-        self.ratio(column, (case, system), (case, KAFKA), goal)
+    def against_kafka(self, column: str, case: str, goal: str = "") -> None:
+        self.ratio(column, (case, "Millstream"), (case, KAFKA), goal)
 
     def against_floor(self, column: str, case: str, goal: str = "") -> None:
         self.ratio(column, (case, "Millstream"), (case, FLOOR), goal)
@@ -629,11 +628,8 @@ def measure_highest(session: Session, systems: list[System], case: str, flags: s
 def highest(session: Session) -> None:
     """the highest rate of prebuilt batches: large, small and compressed; large ones consumed, flushed and with TLS"""
     systems, large = session.both(), BATCHES["large"]
-    for case in "large", "small":
+    for case in "large", "small", "compressed":
         measure_highest(session, systems, case, BATCHES[case])
-    with session.start(VALIDATING, properties={"millstream.produce.validation": "records"}) as validating:
-        measure_highest(session, [*systems, validating], "compressed", BATCHES["compressed"])
-    session.against_kafka(RATE, "compressed", system=VALIDATING)
     measure_highest(session, systems, "large, consumed", large, mode="end-to-end")
     measure_highest(session, systems, "large, flushed", f"{large} {FLUSHED}")
     measure_highest(session, systems, "large, TLS", large, tls=True)
