@@ -202,7 +202,8 @@ class Release:
     def tarball(self, binary: Path, suffix: str, contents: list[licences.Component]) -> dict[str, bytes]:
         """`bin` and `share` are laid out for a prefix such as /usr/local."""
         generated, documents = self.work / "dist/package", "share/doc/millstream"
-        manual = [ROOT / "README.md", ROOT / "tuning.md", *filter(Path.is_file, (ROOT / "docs").rglob("[!.]*"))]
+        manual = [ROOT / name for name in ("README.md", "CHANGELOG.md", "tuning.md")]
+        manual += filter(Path.is_file, (ROOT / "docs").rglob("[!.]*"))
         sources = {
             "LICENSE": ROOT / "LICENSE",
             **{f"config/{name}": PACKAGE / name for name in ("server.properties", "millstream.service", "sysctl.conf")},

@@ -33,7 +33,7 @@ CRASHES = ["kill", "power-cut", "unstaged"]
 # The numbers of dedicated controllers and of brokers.
 LAYOUTS = {"single": (0, 1), "combined": (0, 3), "broker": (1, 2)}
 # The releases that replay this version's journals.
-REPLAYING = ["0.1.5"]
+REPLAYING = ["0.1.5", "0.1.6"]
 OTHERS = ["0.1.3", "0.1.4", *REPLAYING, "kafka"]
 CELLS = ["/".join(cell) for cell in itertools.product(CRASHES, LAYOUTS, OTHERS)]
 PARTITIONS = 6

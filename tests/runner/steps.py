@@ -105,7 +105,8 @@ def source_checks(level: Level) -> Iterator[Step]:
     clippy = "cargo clippy --locked --workspace --all-targets --features mutations -- -D warnings"
     yield Step("clippy", clippy, nice=IDLE, writes="debug")
     # The one step that compiles without `mutations`. It also finds broken links.
-    rustdoc = "cargo doc --locked --workspace --exclude perf --exclude instructions --exclude simulation --no-deps --lib"
+    excluded = "--exclude perf --exclude instructions --exclude simulation"
+    rustdoc = f"cargo doc --locked --no-deps --lib --workspace {excluded}"
     yield Step("rustdoc", f"RUSTDOCFLAGS='--deny warnings' {rustdoc}", CI, nice=IDLE, writes="debug")
     # These take cargo's lock on its packages, for which the builds would wait.
     for name in "policy", "advisories":
@@ -247,10 +248,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("clients/keys", CI, BUSY, "go java python", "tests/clients/keys")
     yield suite("compare", CI, HEAVY, "go kcat java", f"tests/clients/compare.sh {size(24, 96)}")
     yield suite("cluster/upgrade", CI, HEAVY, "python previous-release", "tests/cluster/upgrade")
-    for version in "0.1.2", "0.1.3", "0.1.4":
+    for version in "0.1.2", "0.1.3", "0.1.4", "0.1.5":
         yield suite(f"cluster/upgrade-{version}", FULL, HEAVY, "python older-releases",
                     f"tests/cluster/upgrade --release {version}")
-    cells = "kill/combined/0.1.5 power-cut/single/0.1.5 unstaged/single/kafka"
+    cells = "kill/combined/0.1.6 power-cut/single/0.1.6 unstaged/single/kafka"
     yield suite("cluster/rollback", CI, HEAVY, f"java python previous-release {size('', 'older-releases')}",
                 f"tests/cluster/rollback {size(cells, '')}")
     yield suite("cluster/events", DEFAULT, HEAVY, "", f"tests/cluster/events --partitions {size(900, 15000)}")
