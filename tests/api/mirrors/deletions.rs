@@ -99,7 +99,7 @@ fn topic_with_unknown_settings_is_copied_only_with_a_cleanup_policy() {
     );
     copy.mirror(&source, "--topics t");
     copy.await_remark("t is not mirrored, because its settings are unknown");
-    copy.run("mirror promote site --wait 1s").failed(1);
+    assert_eq!(copy.run("mirror promote site --wait 1s").code, 3);
     assert!(
         !copy
             .run("topics list")
