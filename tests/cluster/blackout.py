@@ -1,6 +1,6 @@
-"""blackout [TEST...]: three combined nodes crash together, and two return. When does a durable topic come back?
+"""blackout [TEST...]: three combined nodes crash together, and two return first. A durable topic waits, and loses nothing.
 
-The simulation has the power failures (`blackouts`). These tests cover what only a real file system shows: copies.
+The simulation has the power failures (`blackouts`). These tests add real files that are damaged or replaced meanwhile.
 """
 
 import json
@@ -26,32 +26,20 @@ SETTINGS = {
 
 
 class Blackout(unittest.TestCase):
-    """Each test changes `payments`. `control` is left alone, so its election shows when the other's is due."""
-
     def setUp(self) -> None:
         self.work = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="millstream-blackout.")))
         self.cluster = self.enterContext(Cluster(self.work, 0, ["millstream"] * 3, voters=3, **SETTINGS))
         self.cluster.start()
         self.cluster.wait_until_whole()
         self.survivors, self.produced = self.cluster.brokers[:2], 0
-        for topic in "payments", "control":
-            self.cluster.eventually("topics", "create", topic, "-p", "1", "-r", "3", "-c", "flush.messages=1")
-            self.await_markers(topic, 3)
+        self.cluster.eventually("topics", "create", "payments", "-p", "1", "-r", "3", "-c", "flush.messages=1")
+        self.cluster.wait_until_whole()
         self.produce()
-
-    def await_markers(self, topic: str, count: int) -> None:
-        def markers() -> list[Path]:
-            return [path for node in self.cluster.brokers for path in node.files(f"{topic}-0/millstream.synced")]
-
-        wait(f"{count} replicas of {topic} have their evidence", lambda: len(markers()) == count)
 
     def produce(self) -> None:
         for _ in range(RECORDS):
             self.cluster.millstream("produce", "payments", given=f"{self.produced}\n")
             self.produced += 1
-
-    def set_flush_messages(self, value: int) -> None:
-        self.cluster.millstream("configs", "alter", "topic", "payments", "--set", f"flush.messages={value}")
 
     def crash(self) -> None:
         for node in self.cluster.brokers:
@@ -59,15 +47,10 @@ class Blackout(unittest.TestCase):
         for node in self.cluster.brokers:
             node.kill()
 
-    def has_leader(self, topic: str) -> bool:
-        described = json.loads(self.cluster.eventually("topics", "describe", topic, "--json", "--timeout", "3"))
+    def has_empty_isr(self) -> bool:
+        described = json.loads(self.cluster.eventually("topics", "describe", "payments", "--json", "--timeout", "3"))
         [partition] = described["topics"][0]["partitions"]
-        return partition["leader"] in (it.number for it in self.survivors) and 3 not in partition["in_sync"]
-
-    def recovers_without_the_third(self) -> bool:
-        start_together(self.survivors)
-        wait("the other topic has a leader", lambda: self.has_leader("control"))
-        return self.has_leader("payments")
+        return not partition["in_sync"]
 
     def assert_whole(self) -> None:
         def consumed() -> list[str]:
@@ -76,7 +59,8 @@ class Blackout(unittest.TestCase):
         wait("all records are served", lambda: consumed() == [str(it) for it in range(self.produced)])
 
     def assert_waits_for_the_third(self) -> None:
-        self.assertFalse(self.recovers_without_the_third())
+        start_together(self.survivors)
+        wait("the partition is offline", self.has_empty_isr)
         self.cluster.brokers[2].start()
         self.assert_whole()
 
@@ -88,52 +72,23 @@ class Blackout(unittest.TestCase):
             copies[node] = shutil.copytree(directory, self.work / f"backup-{node.number}")
         return copies
 
-    def test_two_nodes_bring_every_record_back_without_an_unclean_election(self) -> None:
-        self.crash()
-        self.assertTrue(self.recovers_without_the_third())
-        self.assert_whole()
-        self.assertNotIn("unclean leader election", "".join(it.log for it in self.survivors))
-        self.cluster.brokers[2].start()
-        self.cluster.wait_until_whole()
-
-    def test_evidence_outlasts_a_start_that_finds_no_quorum(self) -> None:
-        self.crash()
-        for node in self.survivors:
-            earlier = node.log.count("the data is in")
-            node.start(wait_for_port=False)
-            wait("it has started", lambda node=node, earlier=earlier: node.log.count("the data is in") > earlier)
-            wait("it has replayed its journal", lambda node=node: not node.files("millstream.journal.*"))
-            node.kill()
-        self.assertTrue(self.recovers_without_the_third())
-        self.assert_whole()
-
-    def test_evidence_follows_flush_messages(self) -> None:
-        self.set_flush_messages(1000)
-        self.await_markers("payments", 0)
-        self.produce()
-        self.set_flush_messages(1)
-        self.await_markers("payments", 3)
-        self.set_flush_messages(1000)
-        self.await_markers("payments", 0)
+    def test_the_third_node_brings_every_record_back(self) -> None:
         self.crash()
         self.assert_waits_for_the_third()
+        self.cluster.wait_until_whole()
 
-    def assert_voided_by(self, *damages: Callable[[Path], None]) -> None:
+    def assert_survives(self, *damages: Callable[[Path], None]) -> None:
         """Damages each survivor's journal in its own way."""
         self.crash()
         for node, damage in zip(self.survivors, damages, strict=True):
             [journal] = node.files("millstream.journal.*.[0-9]")
             damage(journal)
-            self.assertEqual(len(node.files("*/millstream.synced")), 2)
-            self.cluster.run("log", "replay", *map(str, node.log_dirs))
-            self.assertEqual(node.files("*/millstream.synced"), [])
-        start_together(self.cluster.brokers)
-        self.assert_whole()
+        self.assert_waits_for_the_third()
 
-    def test_a_removed_or_shortened_journal_voids_the_evidence(self) -> None:
-        self.assert_voided_by(Path.unlink, lambda journal: os.truncate(journal, 8192))
+    def test_a_removed_or_shortened_journal_costs_no_record(self) -> None:
+        self.assert_survives(Path.unlink, lambda journal: os.truncate(journal, 8192))
 
-    def test_an_emptied_or_corrupt_journal_voids_the_evidence(self) -> None:
+    def test_an_emptied_or_corrupt_journal_costs_no_record(self) -> None:
         def corrupt(journal: Path) -> None:
             # As after a power failure, only the journal has the records.
             for segment in journal.parent.glob("payments-0/*.log"):
@@ -143,9 +98,9 @@ class Blackout(unittest.TestCase):
             content[entries[len(entries) // 2] + 20] ^= 1
             journal.write_bytes(content)
 
-        self.assert_voided_by(lambda journal: os.truncate(journal, 0), corrupt)
+        self.assert_survives(lambda journal: os.truncate(journal, 0), corrupt)
 
-    def test_a_restored_directory_is_no_evidence(self) -> None:
+    def test_a_restored_directory_costs_no_record(self) -> None:
         copies = self.back_up()
         self.produce()
         self.crash()
@@ -153,7 +108,7 @@ class Blackout(unittest.TestCase):
             subprocess.run(["cp", "-a", f"{copy}/.", *node.files("payments-0")], check=True)
         self.assert_waits_for_the_third()
 
-    def test_a_restored_segment_voids_the_evidence_beside_it(self) -> None:
+    def test_a_restored_segment_costs_no_record(self) -> None:
         copies = self.back_up()
         self.produce()
         self.crash()

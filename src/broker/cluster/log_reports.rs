@@ -17,8 +17,8 @@ pub(super) struct LogReports {
     losses: SortedSet<PartitionId>,
     /// Those of them that the heartbeat in flight carries.
     losses_in_flight: Vec<PartitionId>,
-    /// Where the committed records ended, of logs that were shorter at their last report.
-    missing_up_to: SortedMap<PartitionId, i64>,
+    /// Where the committed and the synced records ended, of logs that were shorter at their last report.
+    missing_up_to: SortedMap<PartitionId, (i64, i64)>,
 }
 
 impl LogReports {
@@ -29,10 +29,11 @@ impl LogReports {
             self.losses_in_flight.retain(|sent| *sent != id);
         }
         // The high watermark is lowered to the end of a log that has lost records.
-        let known = self.missing_up_to.remove(&id);
-        log.committed_end = log.committed_end.max(known.unwrap_or(0));
+        let (committed_end, synced_end) = self.missing_up_to.remove(&id).unwrap_or_default();
+        log.committed_end = log.committed_end.max(committed_end);
+        log.synced_end = log.synced_end.max(synced_end);
         if log.committed_end > log.log_end {
-            self.missing_up_to.insert(id, log.committed_end);
+            (self.missing_up_to).insert(id, (log.committed_end, log.synced_end));
         }
         self.logs.insert(id, log);
         self.unsent.insert(id);

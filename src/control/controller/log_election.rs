@@ -13,8 +13,9 @@
 //! If committed records are known to be missing from every log that can lead, all replicas are waited for, and the timeout
 //! applies only if the operator has set it. A replica that an election passes over keeps its committed records (`uncompared`).
 //!
-//! A member of the last known ELR that has acknowledged only synced records has every committed one. With it, the election
-//! waits for no replica longer than [`SYNCED_GRACE_US`], not even for a member of the ELR. It is clean if the winner has synced too.
+//! Even with all reports, no log is elected that lacks records which a replica had synced and knew to be committed. No crash
+//! takes those, so an operator may be able to put their files back. Unsynced records that every replica has lost with its power
+//! are nowhere, and hold nothing up.
 
 use super::{Draft, Record, uncompared};
 use crate::metadata::{
@@ -34,10 +35,6 @@ const WRITEBACK_US: u64 = 120_000_000;
 
 /// How long a salvage is waited for while no report changes, in microseconds. Logs that have diverged cannot be combined.
 const SALVAGE_US: u64 = 30_000_000;
-
-/// How long other logs are waited for beside a synced one, in microseconds. A broker cannot tell that its disk was rolled back to
-/// a snapshot from its last run, but the comparison with the replicas that are starting too shows that.
-const SYNCED_GRACE_US: u64 = 5_000_000;
 
 /// `millstream.unclean.recovery.timeout.ms`.
 #[derive(Clone, Copy)]
@@ -65,14 +62,12 @@ struct Reports {
     logs: SortedMap<NodeId, (i64, ReplicaLog)>,
     /// Since when only the timeout has been holding the election back, in microseconds.
     waiting_since_us: Option<u64>,
-    /// Since when a synced replica has been available, in microseconds.
-    synced_since_us: Option<u64>,
     /// Since when a salvage has been holding the election back without a new report, in microseconds.
     salvage_since_us: Option<u64>,
     /// The replicas that the controller's log has named as awaited.
     awaited: Vec<NodeId>,
-    /// Whether that log has said that only they or an operator can end the wait.
-    has_warned: bool,
+    /// Why that log has said that the wait has no limit.
+    obstacle: Option<&'static str>,
 }
 
 /// How long an election waits for a replica.
@@ -96,8 +91,8 @@ fn completeness(log: &ReplicaLog) -> (i32, i64) {
 }
 
 /// Of two equal logs, one may have later records in its quarantine, which it restores before it leads.
-fn preference(log: &ReplicaLog) -> ((i32, i64), bool, bool) {
-    (completeness(log), log.has_later_records, log.was_synced)
+fn preference(log: &ReplicaLog) -> ((i32, i64), bool) {
+    (completeness(log), log.has_later_records)
 }
 
 impl Reports {
@@ -294,33 +289,21 @@ impl LogElections {
         let reports = self.partitions.get_mut(&id)?;
         let partition = leaderless(image, id, reports.leader_epoch)?;
         let former = &partition.last_known_elr;
-        if !partition.isr.is_empty() || former.is_empty() || !elects_by_logs(image, partition) {
+        let has_candidate = !partition.isr.is_empty() || !partition.elr.is_empty();
+        if has_candidate || former.is_empty() || !elects_by_logs(image, partition) {
             return None;
         }
         let topic = image.topic_by_id(id.topic)?;
         let mut change = PartitionChange::new(image, topic, id.index, partition);
         let logs = reports.current(image, partition);
         let available = logs.iter().rev().filter(|(node, _)| change.may_lead(*node));
-        let (leader, best, is_best_synced) = available
+        let (leader, best) = available
             .max_by_key(|(_, log)| preference(log))
-            .map(|(node, log)| (*node, completeness(log), log.was_synced))?;
+            .map(|(node, log)| (*node, completeness(log)))?;
         let has_loss = logs
             .iter()
             .any(|(_, log)| log.committed_end > best.1 || completeness(log) > best)
             || former.iter().all(|node| partition.has_lost_log(*node));
-        let is_witness = |(node, log): &(NodeId, ReplicaLog)| {
-            log.was_synced && former.contains(node) && !partition.has_lost_log(*node)
-        };
-        // After the loss of a log, the list may name any replicas (`lost_logs`).
-        let is_list_reliable = !partition.elr.is_empty()
-            || partition
-                .replicas
-                .iter()
-                .all(|it| !partition.has_lost_log(*it));
-        let is_complete = !has_loss && is_list_reliable && logs.iter().any(is_witness);
-        if !is_complete && !partition.elr.is_empty() {
-            return None;
-        }
         let may_grow =
             |log: &ReplicaLog| log.is_salvaging || log.has_later_records && log.log_end < best.1;
         if logs
@@ -365,25 +348,18 @@ impl LogElections {
             .filter(|(_, wait)| *wait != Wait::No)
             .collect();
         let is_waiting = match waits.iter().map(|(_, wait)| *wait).max() {
-            Some(_) if is_complete => {
-                let since_us = *reports.synced_since_us.get_or_insert(now.monotonic_us);
-                now.monotonic_us < since_us + SYNCED_GRACE_US
-            }
             Some(Wait::UntilReport) => true,
             Some(_) if has_loss && !timeout.accepts_loss => true,
             Some(_) => {
                 let since_us = *reports.waiting_since_us.get_or_insert(now.monotonic_us);
                 now.monotonic_us < since_us.saturating_add(timeout.ms.saturating_mul(1000))
             }
-            None => false,
+            None => !timeout.accepts_loss && logs.iter().any(|(_, log)| log.synced_end > best.1),
         };
         let (name, index) = (&topic.name, id.index);
-        if is_waiting && is_complete {
-            return None;
-        }
         if is_waiting {
             let awaited: Vec<NodeId> = waits.iter().map(|(node, _)| *node).collect();
-            if awaited != reports.awaited {
+            if !awaited.is_empty() && awaited != reports.awaited {
                 let brokers: Vec<i32> = awaited.iter().map(|node| node.0).collect();
                 info!(
                     "{name}-{index} has no clean candidate: waiting for the logs of brokers {brokers:?}"
@@ -391,7 +367,11 @@ impl LogElections {
                 reports.awaited = awaited;
             }
             let last_leader = image.broker(former[0]);
-            let obstacle = if has_loss {
+            let obstacle = if waits.is_empty() {
+                Some(
+                    "every log lacks committed records that were on disk. Restore a replica's files",
+                )
+            } else if has_loss {
                 Some("every available log lacks committed records. Start its other replicas")
             } else {
                 last_leader
@@ -400,7 +380,7 @@ impl LogElections {
             };
             if let Some(obstacle) = obstacle
                 && !timeout.accepts_loss
-                && !std::mem::replace(&mut reports.has_warned, true)
+                && reports.obstacle.replace(obstacle) != Some(obstacle)
             {
                 warn!(
                     "{name}-{index} stays offline, because {obstacle}, or give the records up with `millstream cluster elect \
@@ -411,11 +391,9 @@ impl LogElections {
         }
 
         let ends = ends.join(", ");
-        let cause = match is_complete {
-            true => "has all that a synced replica has acknowledged",
-            false => "is the most complete",
-        };
-        info!("electing broker {leader} for {name}-{index}, because its log {cause}: {ends}");
+        info!(
+            "electing broker {leader} for {name}-{index}, because its log is the most complete: {ends}"
+        );
         let mut passed_over: Vec<NodeId> = partition
             .replicas
             .iter()
@@ -423,23 +401,14 @@ impl LogElections {
             .copied()
             .collect();
         passed_over.retain(|node| {
-            // The mark would hide that an eligible replica is offline.
-            let is_eligible = partition.elr.contains(node);
-            *node != leader
-                && !partition.has_lost_log(*node)
-                && (image.broker(*node))
-                    .is_some_and(|it| !(is_eligible && has_offline_log(it, partition)))
+            *node != leader && !partition.has_lost_log(*node) && image.broker(*node).is_some()
         });
-        for node in passed_over.iter().filter(|_| !is_complete) {
+        for node in &passed_over {
             warn!(
                 "{name}-{index} goes on without the log of broker {node}, which keeps any committed records that it alone has"
             );
         }
-        // Any other leader first restores what its quarantine or an outdated log has, as after an unclean election.
-        match is_complete && is_best_synced {
-            true => change.add_eligible(leader),
-            false => change.set_most_complete(Some(leader)),
-        }
+        change.set_most_complete(Some(leader));
         change
             .record()
             .map(|record| uncompared::mark(record, partition, &passed_over))

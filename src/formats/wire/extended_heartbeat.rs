@@ -97,8 +97,8 @@ message! {
         has_later_records: bool  [0+];
         /// The log has no record, so `last_epoch` may be that of a leader which it has only followed.
         is_empty:          bool  [0+]  tag 0;
-        /// The broker's previous process has acknowledged only synced records, and the log still has them.
-        was_synced:        bool  [0+]  tag 1;
+        /// After a loss, where the records ended that were both committed and synced; otherwise 0. Tag 1 is 0.1.6's.
+        synced_end:        i64   [0+]  tag 2;
     }
 }
 

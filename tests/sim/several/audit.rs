@@ -83,9 +83,6 @@ impl Audit {
             ..View::default()
         });
         audit.ledger.borrow_mut().views = views.collect();
-        let owned = plan.owned_topics.iter().flat_map(|it| &it.settings);
-        audit.ledger.borrow_mut().has_synced_topics = (plan.settings.iter().chain(owned))
-            .any(|(name, value)| name.contains("flush.") && value == "1");
         audit.ledger.borrow_mut().retention_ms = plan
             .tiering
             .as_ref()
@@ -270,8 +267,6 @@ impl Audit {
             return self.ledger.borrow_mut().install(image);
         }
         let lossy = self.elections.judge(&self.ledger.borrow(), &image);
-        let synced = std::mem::take(&mut self.elections.synced_elections);
-        (self.ledger.borrow_mut().counts).add("elections of synced replicas", synced);
         self.ledger.borrow_mut().install(image.clone());
         for (topic, key, partition) in partitions(&image).filter(|(_, key, _)| lossy.contains(key))
         {

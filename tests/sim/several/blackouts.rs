@@ -1,15 +1,13 @@
-//! All machines lose power under load, and one of them does not come back.
+//! All machines lose power under load, and one of them comes back much later than the others.
 //!
 //! # The rule
 //!
-//! With `flush.messages=1` and `min.insync.replicas=2`, no acknowledged record is lost, and every partition has a leader
-//! within [`ELECTION_US_MAX`] after the others have returned intact. Whatever has happened to `flush.messages` or to a disk, an
-//! election that does not wait for the missing machine loses no record (`elections.rs`).
+//! With `flush.messages=1` and `min.insync.replicas=2`, no acknowledged record is lost. Whatever has happened to
+//! `flush.messages` or to a disk, no crashed replica is elected while the missing one is eligible (`elections.rs`).
 //!
 //! `SIM_BLACKOUTS=3000`: so many seeds. `SIM_SEED=7`: only this one, aloud.
 
 use super::brokers::{Brokers, Heard};
-use super::cluster::{self, LOG_DIRS};
 use super::faults::{CALM_US, Contents, Fault, SECOND_US, Swap};
 use super::fleet::Fleet;
 use super::founder::Founder;
@@ -18,31 +16,26 @@ use super::operator::config_change;
 use super::plan::{Plan, Theme};
 use super::producer::Producer;
 use super::{HEALED_US_MAX, TOPIC};
-use crate::disk::{Crash, SimDisk};
+use crate::disk::Crash;
 use crate::network::Told;
 use crate::random::Random;
-use crate::runs::{
-    Failure, attempt, blame, catch_all, explore_covering, mutation_of_the_environment, number,
-};
+use crate::runs::{Failure, attempt, explore_covering, number};
 use crate::trace::{Detail, Trace};
 use crate::world::{Actor, Stage};
-use millstream::internal::{Bug, replay_journals};
-use millstream::metadata::{NO_LEADER, Resource};
+use millstream::metadata::Resource;
 use millstream::wire::IncrementalAlterConfigsResponse;
 use std::cell::RefCell;
-use std::path::PathBuf;
 use std::rc::Rc;
 
 const SEEDS: u64 = 6;
 const COVERAGE_SEEDS: u64 = 24;
-const COVERAGE: [&str; 2] = [
-    "elections of synced replicas",
-    "partitions without evidence",
-];
-/// A session of the missing broker, the wait for other logs, and time to spare.
-const ELECTION_US_MAX: u64 = 30 * SECOND_US;
+const COVERAGE: [&str; 1] = ["partitions that wait"];
+/// A session of the missing broker, and time to spare.
+const FENCING_US_MAX: u64 = 30 * SECOND_US;
+/// The missing machine stays away for so long after that.
+const ABSENCE_US: u64 = 8 * SECOND_US;
 const POLL_US: u64 = 100_000;
-/// The replicas have synced their records and written that down within this time after a change.
+/// The replicas have synced their records within this time after a change.
 const SETTLE_US: u64 = 2 * SECOND_US;
 
 /// What happens beside the blackout.
@@ -109,7 +102,7 @@ impl Scene {
             plan.faults.push((at_us, machine, Fault::Swap(swap)));
         }
         // Clients go on until the phase ends.
-        plan.duration_us = 10 * ELECTION_US_MAX;
+        plan.duration_us = 10 * FENCING_US_MAX;
         Scene {
             plan,
             twist,
@@ -117,12 +110,11 @@ impl Scene {
         }
     }
 
-    /// Whether the replicas must have their evidence when the power fails.
-    fn must_recover(&self) -> bool {
+    /// Whether every acknowledged record is synced when the power fails.
+    fn is_durable(&self) -> bool {
         match self.twist {
-            Twist::None | Twist::Repeated => true,
+            Twist::None | Twist::Repeated | Twist::Disk(_) => true,
             Twist::Setting(messages, before_us) => messages == 1 && before_us >= SETTLE_US,
-            Twist::Disk(_) => false,
         }
     }
 
@@ -130,7 +122,6 @@ impl Scene {
         let plan = &self.plan;
         let mut fleet = Fleet::start(plan, trace);
         let (ledger, began_us) = (fleet.audit.ledger.clone(), fleet.world.now_us());
-        ledger.borrow_mut().has_synced_topics = true;
         let random = &mut Random::new(plan.seed).fork("clients");
         let founder = Founder::new(plan, ledger.clone());
         fleet.world.add_actor(Box::new(founder), began_us);
@@ -152,7 +143,7 @@ impl Scene {
             cut_power(&mut fleet, &all, random);
             restore_power(&mut fleet, &all, random);
             // The metadata do not show the outage at once.
-            fleet.run_for(ELECTION_US_MAX / 2);
+            fleet.run_for(FENCING_US_MAX / 2);
             settle(&mut fleet);
         }
         if let Twist::Setting(messages, before_us) = self.twist {
@@ -175,27 +166,15 @@ impl Scene {
             assert!(is_set, "flush.messages is not set");
             fleet.run_for(before_us);
         }
-        let epochs_before = leader_epochs(&ledger.borrow());
         cut_power(&mut fleet, &all, random);
         let survivors = Vec::from_iter(all.iter().copied().filter(|it| *it != self.missing));
-        let has_lost_evidence = (survivors.iter()).any(|it| has_torn_middle(&fleet, plan, *it));
         restore_power(&mut fleet, &survivors, random);
         let gone = plan.node(self.missing);
-        let has_recovered = run_until(&mut fleet, ELECTION_US_MAX, |ledger| {
-            let topic = ledger.image.topic(TOPIC).expect("it was created");
-            let mut partitions = topic.partitions.values().zip(&epochs_before);
+        run_until(&mut fleet, FENCING_US_MAX, |ledger| {
             ledger.image.broker(gone).is_some_and(|it| it.fenced)
-                && partitions
-                    .all(|(it, before)| it.leader != NO_LEADER && it.leader_epoch.0 > *before)
         });
-        assert!(
-            has_recovered || !self.must_recover() || has_lost_evidence,
-            "partitions stay offline without machine {}: {:?}",
-            self.missing,
-            ledger.borrow().image.topic(TOPIC).map(|it| &it.partitions)
-        );
+        fleet.run_for(ABSENCE_US);
         let offline = count(&ledger.borrow(), 1);
-        fleet.run_for(3 * SECOND_US);
         fleet.audit.check_contents(&mut fleet.world, |_| true);
 
         fleet.resume(&[self.missing]);
@@ -219,22 +198,13 @@ impl Scene {
             .get("records lost legitimately")
             .copied()
             .unwrap_or(0);
-        let may_lose = matches!(self.twist, Twist::Setting(..)) && !self.must_recover();
-        assert!(lost == 0 || may_lose, "{lost} durable records are lost");
-        counts.add("partitions without evidence", offline as u64);
+        assert!(
+            lost == 0 || !self.is_durable(),
+            "{lost} durable records are lost"
+        );
+        counts.add("partitions that wait", offline as u64);
         counts
     }
-}
-
-/// Whether a stopped machine's journal has records behind a torn block. No broker can tell that from the corruption of
-/// acknowledged records, so such a replica does not count as intact.
-fn has_torn_middle(fleet: &Fleet<'_>, plan: &Plan, machine: usize) -> bool {
-    let copy = SimDisk::new(Random::new(plan.seed));
-    let copies = cluster::copy(&fleet.world.machines[machine].disk);
-    cluster::mount(&copy, &copies, 0);
-    let log_dirs = Vec::from_iter(LOG_DIRS[..plan.log_dirs].iter().map(PathBuf::from));
-    let mut replays = replay_journals(&copy, &log_dirs, 1).into_iter().flatten();
-    replays.any(|it| it.invalid_blocks > 0 && !it.unplaced.is_empty())
 }
 
 /// The machines fail within 20 ms.
@@ -287,11 +257,6 @@ fn count(ledger: &Ledger, isr_min: usize) -> usize {
     })
 }
 
-fn leader_epochs(ledger: &Ledger) -> Vec<i32> {
-    let topic = ledger.image.topic(TOPIC).expect("it was created");
-    (topic.partitions.values().map(|it| it.leader_epoch.0)).collect()
-}
-
 /// Sets the topic's `flush.messages`.
 struct Setter {
     brokers: Brokers<()>,
@@ -328,14 +293,13 @@ impl Actor for Setter {
     }
 }
 
-fn run(seed: u64, bug: Option<Bug>, detail: Detail) -> Result<Counts, Box<Failure>> {
+fn run(seed: u64, detail: Detail) -> Result<Counts, Box<Failure>> {
     let (scene, test) = (Scene::draw(seed), "several::blackouts::synced_replicas");
-    attempt(seed, bug, (detail, test), |trace| scene.play(trace))
+    attempt(seed, None, (detail, test), |trace| scene.play(trace))
 }
 
 #[test]
-fn synced_replicas_lead_again_without_a_dead_machine_and_lose_no_record() {
-    let bug = mutation_of_the_environment(&[Bug::UnsyncedReplicaElected]);
+fn synced_replicas_wait_for_a_late_machine_and_lose_no_record() {
     if let Some(seed) = number("SIM_SEED") {
         let scene = Scene::draw(seed);
         println!(
@@ -344,25 +308,5 @@ fn synced_replicas_lead_again_without_a_dead_machine_and_lose_no_record() {
         );
     }
     let count = number("SIM_BLACKOUTS").unwrap_or(SEEDS);
-    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, |seed, detail| {
-        run(seed, bug, detail)
-    });
-}
-
-#[test]
-fn torn_write_before_an_intact_batch_leaves_a_synced_replica_eligible() {
-    run(2425, None, Detail::Count).unwrap_or_else(|failure| panic!("{failure}"));
-}
-
-#[test]
-fn electing_a_replica_that_was_not_synced_loses_records() {
-    catch_all(
-        &[(Bug::UnsyncedReplicaElected, 100)],
-        |index, planted, detail| {
-            // The seeds in which `flush.messages` is removed.
-            blame(planted, "is committed up to", |bug| {
-                run(3 + 6 * index, bug, detail)
-            })
-        },
-    );
+    explore_covering(count, COVERAGE_SEEDS, &COVERAGE, run);
 }

@@ -17,8 +17,6 @@ pub struct Elections {
     unreported: BTreeSet<NodeId>,
     /// Brokers that have registered and are not unfenced yet.
     restarted: BTreeSet<NodeId>,
-    /// Elections of a replica by its evidence that it was synced.
-    pub synced_elections: u64,
 }
 
 #[derive(Default)]
@@ -145,9 +143,7 @@ impl Elections {
                 if !is_unclean_allowed && history.has_survivor.is_none() {
                     change.check_candidates(min_isr(next, &topic.name, after));
                 }
-                if ledger.has_synced_topics && change.elects_synced_replica(is_unclean_allowed) {
-                    self.synced_elections += 1;
-                } else if history.is_lossy(&change, is_unclean_allowed) {
+                if history.is_lossy(&change, is_unclean_allowed) {
                     lossy.push(key);
                 }
                 // One batch may fence the leader and its successor.
@@ -273,17 +269,6 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// Whether the leader was no candidate, and the controller calls the election clean or passes the ELR over unasked. Only a
-    /// synced replica justifies that, so it may lose no record.
-    fn elects_synced_replica(&self, is_unclean_allowed: bool) -> bool {
-        let (before, after) = (self.before, self.after);
-        before.leader == NO_LEADER
-            && !before.last_known_elr.is_empty()
-            && after.leader != NO_LEADER
-            && (!after.recovering || !before.elr.is_empty() && !is_unclean_allowed)
-            && !is_candidate(before, after.leader)
-    }
-
     /// Whether the last candidate has reported an unclean shutdown. An only replica stays a candidate regardless,
     /// and so does the last member of the ISR without the ELR feature.
     fn exhausts_candidates(&self) -> bool {

@@ -117,8 +117,6 @@ pub struct Ledger {
     pub now_ms: i64,
     /// The timestamp with which each record of the main topic was first sent.
     pub sent_ms: BTreeMap<(PartitionKey, RecordId), i64>,
-    /// Whether a topic may have, or have had, `flush.messages=1`.
-    pub has_synced_topics: bool,
     /// Where each partition's log was last seen to start on a leader.
     pub log_starts: BTreeMap<PartitionKey, i64>,
     partitions: BTreeMap<PartitionKey, Promises>,

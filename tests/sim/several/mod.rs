@@ -8,7 +8,7 @@
 //!   that remain are listed below (`promises.rs`, `elections.rs`). Where bits flip or one machine is sick, there are none.
 //! - If no process dies and every outage is shorter than Kafka's timeouts, no acknowledged record is lost, whatever its
 //!   `acks` (`outages.rs`).
-//! - After all machines have lost power, partitions with `flush.messages=1` do not wait for a dead one (`blackouts.rs`).
+//! - After all machines have lost power, partitions with `flush.messages=1` have every acknowledged record (`blackouts.rs`).
 //! - While one machine is sick, every partition without `acks=1` takes a write within [`PAUSE_US_MAX`].
 //! - No two members of a group get one partition in one epoch, and in the end they share all (`member.rs`).
 //! - No broker forgets an ACL (`guard.rs`).

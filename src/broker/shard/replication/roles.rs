@@ -338,7 +338,7 @@ impl Replicator<'_> {
             is_salvaging: self.integrity.salvages.is_under_way(id, epoch),
             has_later_records: self.integrity.salvages.is_fetching(id, epoch),
             is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
-            was_synced: fallback_end.is_none() && partition.store.was_synced(),
+            synced_end: 0,
         };
         let (from, ask) = (
             Desk::Cluster.of(self.partitions.env().id),

@@ -3,7 +3,7 @@
 use super::*;
 use crate::controller::log_election::{LogElections, Timeout};
 use crate::controller::{ElectionKind, partition_of};
-use crate::metadata::{BrokerEvent, LOG_REPORTS, STEP_ASIDE_DIRECTORY, predecessor_of};
+use crate::metadata::{BrokerEvent, LOG_REPORTS, STEP_ASIDE_DIRECTORY};
 use crate::types::PartitionId;
 use crate::wire::{AssignReplicasToDirsRequest, PartitionChangeRecord};
 use millstream_formats::internal::ReplicaLog;
@@ -406,77 +406,35 @@ fn a_clean_election_drops_the_last_leader_until_it_loses_its_eligibility() {
     assert_eq!(world.partition().last_known_elr, nodes(&[2, 1]));
 }
 
-/// All three have crashed. 1 and 2 have returned, in this order, and 3 is fenced.
-fn after_blackout() -> (World, LogElections) {
-    let mut world = World::reporting();
+#[test]
+fn no_crashed_replica_is_elected_while_an_eligible_one_is_away() {
+    let (mut world, mut elections) = (World::reporting(), LogElections::default());
     world.restart(1, 1);
     world.restart(2, 1);
     world.lose(&[3]);
     assert_eq!(world.standing(), (-1, vec![], vec![3]));
-    (world, LogElections::default())
-}
-
-fn log(log_end: i64, was_synced: bool) -> ReplicaLog {
-    ReplicaLog {
-        log_end,
-        committed_end: 10,
-        was_synced,
-        ..Default::default()
+    for id in [1, 2, 1, 2] {
+        assert_eq!(world.report(&mut elections, id, (0, 10, 10)), -1);
+        world.now.monotonic_us += 2 * TIMEOUT_MS * 1000;
     }
 }
 
 #[test]
-fn a_synced_replica_leads_cleanly_after_a_short_wait_for_the_others() {
-    let (mut world, mut elections) = after_blackout();
-    world.report_log(&mut elections, 1, log(10, false), false);
-    assert_eq!(
-        world.report_log(&mut elections, 2, log(10, true), false),
-        -1
-    );
-    world.now.monotonic_us += 5_000_000;
-    assert_eq!(world.report_log(&mut elections, 2, log(10, true), false), 2);
-    assert_eq!(world.standing(), (2, vec![2], vec![3]));
-    assert!(!world.partition().recovering && world.partition().is_uncompared(NodeId(3)));
-}
-
-#[test]
-fn the_elr_is_waited_for_without_a_synced_member_of_the_last_known_elr() {
-    let rolled_back = ReplicaLog {
-        committed_end: 5,
-        ..log(5, true)
-    };
-    let remembers_more = log(5, false);
-    // Broker 1 had left an ISR that could still commit.
-    for reports in [
-        [log(10, true), log(10, false)],
-        [remembers_more, rolled_back],
-    ] {
-        let (mut world, mut elections) = after_blackout();
-        for _ in 0..2 {
-            for (id, log) in (1..).zip(reports.clone()) {
-                assert_eq!(world.report_log(&mut elections, id, log, true), -1);
-            }
-            world.now.monotonic_us += 2 * TIMEOUT_MS * 1000;
+fn synced_records_that_every_log_lacks_are_given_up_only_on_request() {
+    for (synced_end, accepts_loss, leader) in [(21, false, -1), (21, true, 1), (20, false, 1)] {
+        let (mut world, mut elections) = without_clean_candidate();
+        world.restart(3, 1);
+        let short = ReplicaLog {
+            log_end: 20,
+            committed_end: 200,
+            synced_end,
+            ..Default::default()
+        };
+        for id in [1, 2, 3] {
+            assert_eq!(world.partition().leader.0, -1);
+            world.now.monotonic_us += TIMEOUT_MS * 1000;
+            world.report_log(&mut elections, id, short.clone(), accepts_loss);
         }
-    }
-}
-
-#[test]
-fn a_longer_log_beats_a_synced_one_that_was_rolled_back() {
-    let (mut world, mut elections) = after_blackout();
-    world.report_log(&mut elections, 2, log(10, true), false);
-    world.now.monotonic_us += 5_000_000;
-    assert_eq!(world.report_log(&mut elections, 1, log(20, true), false), 1);
-}
-
-#[test]
-fn a_registration_names_its_predecessor_also_when_it_is_repeated() {
-    let mut world = World::reporting();
-    let broker = |world: &World| world.image.broker(NodeId(1)).unwrap().clone();
-    let first = broker(&world);
-    assert_eq!(predecessor_of(&first), None);
-    for _ in 0..2 {
-        world.restart(1, 1);
-        assert_eq!(predecessor_of(&broker(&world)), Some(first.incarnation));
+        assert_eq!(world.partition().leader.0, leader);
     }
 }
