@@ -148,7 +148,7 @@ fn a_corrupt_batch_without_a_copy_stops_the_queue_until_it_is_reset() {
 }
 
 #[test]
-fn a_lost_segment_is_awaited_after_consumers_have_begun_to_skip_it() {
+fn a_lost_segment_is_awaited() {
     let settings = [
         "log.segment.bytes=1048576",
         "millstream.unclean.recovery.timeout.ms=100",
@@ -165,8 +165,8 @@ fn a_lost_segment_is_awaited_after_consumers_have_begun_to_skip_it() {
     three.start_broker(2);
     three.wait_for_leader(&topic, 2);
     until(
-        || three.client(2).fetch(&topic, 0, 1).records.len(),
-        |bytes| *bytes > 0,
+        || three.client(2).fetch(&topic, 0, 1).response.error_code,
+        |error| *error == ErrorCode::KAFKA_STORAGE_ERROR,
     );
 
     let mut member = ShareMember::new(three.broker(2), &topic, 1, "m");

@@ -51,7 +51,7 @@ struct Inquiry {
     is_complete: bool,
     /// Nothing more is to be had.
     is_answered: bool,
-    /// A replica has not answered in time. Consumers pass, but followers, which would copy the gap, do not.
+    /// A replica has not answered in time. Readers go on waiting, but retention does not.
     is_overdue: bool,
 }
 
@@ -157,7 +157,7 @@ pub(crate) enum GapVerdict {
     Answered(Corruption),
     /// There are new segments, and the log has to be opened again.
     Filled,
-    /// No replica that has answered has these offsets, and consumers pass.
+    /// No replica has these offsets, and readers pass.
     Unfilled(Corruption),
 }
 
@@ -228,7 +228,7 @@ impl<'a> Integrity<'a> {
     /// Whether a range that is still to be repaired may have the marker of a transaction that a read of that offset meets.
     pub(crate) fn may_lack_markers_after(self, offset: Offset) -> bool {
         self.corruptions().any(|range| match range.flaw {
-            Flaw::Missing => range.offsets.end > offset && !self.is_gap_overdue(range.segment),
+            Flaw::Missing => range.offsets.end > offset,
             _ => self.log.undecided_in(range.segment).is_some_and(|it| {
                 it.end > offset && it.start < self.log.rest_of_segment(offset).end
             }),
@@ -252,7 +252,16 @@ impl<'a> Integrity<'a> {
         self.known_gaps().any(|it| it.segment == segment)
     }
 
-    /// Whether consumers have waited long enough at the gap behind that segment.
+    /// Whether a follower whose log has these offsets may have records of a gap, and has not been asked for them yet.
+    pub(crate) fn awaits_records_of(self, follower: NodeId, offsets: Range<Offset>) -> bool {
+        self.known_gaps().any(|gap| {
+            offsets.start < gap.offsets.end
+                && gap.offsets.start < offsets.end
+                && (self.inquiry(gap.segment)).is_none_or(|it| !it.lacking.contains(&follower))
+        })
+    }
+
+    /// Whether the inquiry into the gap behind that segment has outlasted its timeout.
     pub(crate) fn is_gap_overdue(self, segment: Offset) -> bool {
         self.inquiry(segment).is_some_and(|it| it.is_overdue)
     }
@@ -366,9 +375,8 @@ impl Repairs<'_> {
         );
     }
 
-    /// Ends an inquiry in which all `sources` have answered. One that has waited `timeout_ms` for them goes on without
-    /// holding consumers up, and without the sources that are `leaving`: their replacements could never catch up otherwise.
-    /// Consumers wait without a limit for a source that is `in_maintenance`, since it is expected back.
+    /// Ends an inquiry in which all `sources` have answered. After `timeout_ms` it goes on without the sources that are
+    /// `leaving`: an operator has given them up, and their replacements could never catch up otherwise.
     ///
     /// `tiered_in` is the leader epoch of a tiered log, whose gaps also wait for a [`RemoteSearch`], one at a time.
     pub(crate) fn review_gaps(
@@ -376,7 +384,6 @@ impl Repairs<'_> {
         now: Now,
         sources: &[NodeId],
         leaving: &[NodeId],
-        in_maintenance: &[NodeId],
         timeout_ms: u64,
         tiered_in: Option<LeaderEpoch>,
     ) -> Option<GapVerdict> {
@@ -407,7 +414,6 @@ impl Repairs<'_> {
                 inquiry.lacking.clear();
                 return Some(GapVerdict::Narrowed);
             }
-            let mut awaits_search = false;
             if let Some(epoch) = tiered_in.filter(|_| is_answered && !inquiry.is_answered) {
                 if !is_searching {
                     let offsets = offsets.clone();
@@ -419,7 +425,7 @@ impl Repairs<'_> {
                         return Some(GapVerdict::NeedsRemoteSearch);
                     }
                 }
-                (awaits_search, is_answered) = (is_searching, !is_searching);
+                is_answered = !is_searching;
             }
             let inquiry = self.inquiry(now, gap.segment);
             if is_answered && !std::mem::replace(&mut inquiry.is_answered, true) {
@@ -428,27 +434,15 @@ impl Repairs<'_> {
                 }
                 return Some(GapVerdict::Answered(gap));
             }
-            let is_late = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms
-                || !awaits_search
-                    && awaited
-                        .iter()
-                        .all(|(_, silent_ms)| *silent_ms >= timeout_ms);
-            let awaits_return = awaited
-                .iter()
-                .any(|(node, _)| in_maintenance.contains(node));
-            if !is_answered && (!is_late || awaits_return) {
+            if !is_answered {
+                inquiry.is_overdue = (now.monotonic_us - inquiry.since_us) / 1000 >= timeout_ms;
                 continue;
             }
             if inquiry.last_source.is_some() {
                 return Some(GapVerdict::Filled);
             }
-            let is_news = !std::mem::replace(&mut inquiry.is_overdue, true);
-            if is_answered {
-                self.accept_gap(gap.segment);
-            }
-            if is_news {
-                return Some(GapVerdict::Unfilled(gap));
-            }
+            self.accept_gap(gap.segment);
+            return Some(GapVerdict::Unfilled(gap));
         }
         None
     }

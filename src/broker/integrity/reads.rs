@@ -62,14 +62,12 @@ impl Integrity<'_> {
                 Admission::Verify
             }
             (Read::Batches { .. }, _) | (Read::PastEnd { .. }, Reader::Repair) => Admission::Serve,
-            (Read::PastEnd { segment }, _) => self.admit_past_end(reader, segment),
+            (Read::PastEnd { segment }, _) => self.admit_past_end(segment),
         }
     }
 
-    fn admit_past_end(self, reader: Reader, segment: Offset) -> Admission {
-        if !self.suspects_gap_behind(segment)
-            || reader == Reader::Consumer && self.is_gap_overdue(segment)
-        {
+    fn admit_past_end(self, segment: Offset) -> Admission {
+        if !self.suspects_gap_behind(segment) {
             Admission::Serve
         } else if self.is_gap_known(segment) {
             Admission::Refuse

@@ -29,12 +29,10 @@ fn dead_replica_is_replaced_although_the_leader_has_gaps() {
 }
 
 #[test]
-fn consumers_do_not_skip_a_gap_while_its_other_replica_is_in_maintenance() {
+fn consumers_do_not_skip_a_gap_that_a_stopped_replica_may_fill() {
     let mut three = Three::start(&[SEGMENT_BYTES, "millstream.unclean.recovery.timeout.ms=0"]);
     let topic = three.topic_on("t", &[2, 3]);
     let segments = fill_segments(three.broker(2), &topic);
-    let mark = "configs alter broker default --set millstream.maintenance.brokers=3";
-    three.run(mark, "").ok();
     three.take(3).stop();
     three.take(2).stop();
     let lost = headers(&fs::read(&segments[1]).unwrap())[0].base_offset;

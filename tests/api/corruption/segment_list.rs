@@ -164,6 +164,35 @@ fn lost_and_short_segments_of_a_compacted_topic_are_copied() {
 }
 
 #[test]
+fn an_outdated_follower_sends_a_lost_segment_before_it_copies_the_log_again() {
+    let mut three = Three::start(&[
+        SETTINGS[0],
+        SETTINGS[1],
+        "log.cleanup.policy=compact",
+        "log.cleaner.backoff.ms=20",
+        "log.cleaner.min.cleanable.ratio=0",
+        "log.cleaner.delete.retention.ms=1",
+        "replica.fetch.backoff.ms=50",
+    ]);
+    let topic = three.topic_on("t", &[2, 3]);
+    fill(three.broker(2), &topic, DISTINCT);
+    three.take(3).stop();
+    fill(three.broker(2), &topic, "xxyzw");
+    fill(three.broker(2), &topic, "v");
+    let compacted = "0 1 2 3 4 5 6 7 8 9 11 12 13 14 15";
+    until(|| offsets(three.broker(2), "t"), |it| it == compacted);
+    let directory = three.broker(2).partition(&topic, 0);
+    three.take(2).stop();
+    fs::remove_file(file(&directory, 3, "log")).unwrap();
+    three.start_broker(2);
+    three.wait_for_leader(&topic, 2);
+    three.start_broker(3);
+    crate::changed_disks::wait_for_isr(&three, &topic, 2);
+    assert!(three.broker(3).said().contains("copying t-0 again"));
+    assert_eq!(offsets(three.broker(2), "t"), compacted);
+}
+
+#[test]
 fn a_corrupt_batch_is_repaired_from_a_replica_that_has_compacted_it_away() {
     let mut three = Three::start(&[
         SETTINGS[0],

@@ -51,7 +51,6 @@ pub(super) fn review_gaps(
         let removing = it.removing.iter().copied();
         removing.filter(|node| !it.isr.contains(node)).collect()
     });
-    let in_maintenance: Vec<NodeId> = env.image.brokers_in_maintenance().collect();
     let (slot, partition) = partitions
         .find(id)
         .filter(|(_, it)| !is_stopping && it.may_begin(Activity::Repair))?;
@@ -60,14 +59,11 @@ pub(super) fn review_gaps(
     }
     let tiered_in = partition.is_tiered().then_some(partition.epoch);
     loop {
-        match partition.store.repairs().review_gaps(
-            now,
-            sources,
-            &leaving,
-            &in_maintenance,
-            timeout_ms,
-            tiered_in,
-        )? {
+        match partition
+            .store
+            .repairs()
+            .review_gaps(now, sources, &leaving, timeout_ms, tiered_in)?
+        {
             GapVerdict::Narrowed => {
                 partitions.want_repair(id);
                 return None;

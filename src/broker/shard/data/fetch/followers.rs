@@ -166,6 +166,13 @@ impl Partitions {
         let Leadership::Leading(leadership) = &mut partition.leadership else {
             return Err(refused(no_replica(part.epoch)));
         };
+        // A response could have the follower set its log aside (`recopy`), and with it the only copy of those records.
+        if log.config().compact
+            && (partition.store.integrity()).awaits_records_of(follower, log_start..part.offset)
+            && !leadership.is_in_sync(follower, broker_epoch)
+        {
+            return Err(refused(ErrorCode::OFFSET_NOT_AVAILABLE));
+        }
         let fetched = leadership.fetched(
             now,
             FollowerFetch {
