@@ -12,6 +12,7 @@ use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 const GIVE_UP: &str = "millstream.lost.directory.ids=*";
 
@@ -30,7 +31,29 @@ fn records_after(change: impl FnOnce(&Path)) -> Vec<String> {
     records_in(Three::start(&[GIVE_UP]), change)
 }
 
-fn records_in(mut three: Three, change: impl FnOnce(&Path)) -> Vec<String> {
+fn records_in(three: Three, change: impl FnOnce(&Path)) -> Vec<String> {
+    let (three, topic) = restarted_after(three, change);
+    records_when_in_sync(&three, &topic)
+}
+
+/// Like [`records_after`], where the leader's checkpoints show the loss, so that an operator has to accept it.
+fn records_after_known_loss(change: impl FnOnce(&Path)) -> Vec<String> {
+    let (three, topic) = restarted_after(Three::start(&[]), change);
+    until(
+        || three.broker(1).said(),
+        |said| said.contains("t-0 stays offline, because every log lacks"),
+    );
+    assert_eq!(
+        partition(&mut three.client(1), &topic).unwrap().leader_id,
+        -1
+    );
+    three
+        .run("cluster elect --unclean --topic t --accept-data-loss", "")
+        .ok();
+    records_when_in_sync(&three, &topic)
+}
+
+fn restarted_after(mut three: Three, change: impl FnOnce(&Path)) -> (Three, Topic) {
     let topic = three.topic_on("t", &[2, 3]);
     three.client(2).append(&topic, 0, batch(&["both"]));
     until(|| three.log(3, &topic).len(), |bytes| *bytes > 0);
@@ -41,9 +64,47 @@ fn records_in(mut three: Three, change: impl FnOnce(&Path)) -> Vec<String> {
     change(&directory);
     three.start_broker(2);
     three.start_broker(3);
-    wait_for_isr(&three, &topic, 2);
-    assert_eq!(three.log(2, &topic), three.log(3, &topic));
-    values(&three.log(3, &topic))
+    (three, topic)
+}
+
+fn records_when_in_sync(three: &Three, topic: &Topic) -> Vec<String> {
+    wait_for_isr(three, topic, 2);
+    assert_eq!(three.log(2, topic), three.log(3, topic));
+    values(&three.log(3, topic))
+}
+
+#[test]
+fn replicas_without_their_topic_id_stay_offline_beside_their_files_until_it_is_written_again() {
+    let (mut three, topic) = restarted_after(Three::start(&[]), |log| {
+        fs::remove_file(log.join("partition.metadata")).unwrap();
+    });
+    let log = three.broker(3).partition(&topic, 0);
+    three.take(3).stop();
+    fs::write(log.join("partition.metadata"), "").unwrap();
+    three.start_broker(3);
+    for (id, records) in [(2, 2), (3, 1)] {
+        until(
+            || three.broker(id).said(),
+            |said| said.contains("t-0 stays offline here"),
+        );
+        assert_eq!(values(&three.log(id, &topic)).len(), records);
+    }
+    until(
+        || partition(&mut three.client(1), &topic).unwrap(),
+        |it| it.leader_id == -1 && it.offline_replicas.len() == 2,
+    );
+    await_health(three.broker(1), "offline_replicas", "t-0");
+
+    for id in [3, 2] {
+        let said = three.broker(id).said();
+        let (_, remedy) = said.split_once("run `printf").unwrap();
+        let remedy = format!("printf{}", remedy.split_once('`').unwrap().0);
+        let status = Command::new("sh").args(["-c", &remedy]).status();
+        assert!(status.unwrap().success());
+        three.take(id).stop();
+        three.start_broker(id);
+    }
+    assert_eq!(records_when_in_sync(&three, &topic), ["both", "leader"]);
 }
 
 #[test]
@@ -61,7 +122,7 @@ fn the_last_leader_keeps_records_that_moved_to_a_new_disk() {
 #[test]
 fn the_last_leader_does_not_truncate_others_after_its_log_was_deleted() {
     assert_eq!(
-        records_after(|log| fs::remove_dir_all(log).unwrap()),
+        records_after_known_loss(|log| fs::remove_dir_all(log).unwrap()),
         ["both"]
     );
 }
@@ -288,11 +349,11 @@ fn ending_with(directory: &Path, suffix: &str) -> Vec<PathBuf> {
 #[test]
 fn the_last_leader_does_not_truncate_others_after_its_segments_were_wiped() {
     assert_eq!(
-        records_after(|log| fs::remove_file(log.join(FIRST_SEGMENT)).unwrap()),
+        records_after_known_loss(|log| fs::remove_file(log.join(FIRST_SEGMENT)).unwrap()),
         ["both"]
     );
     assert_eq!(
-        records_after(|log| fs::write(log.join(FIRST_SEGMENT), "").unwrap()),
+        records_after_known_loss(|log| fs::write(log.join(FIRST_SEGMENT), "").unwrap()),
         ["both"]
     );
 }

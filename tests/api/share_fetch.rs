@@ -525,6 +525,11 @@ fn offsets_that_a_truncated_log_has_reused_are_delivered_again() {
     file.unwrap()
         .set_len(batch(&["kept"]).len() as u64)
         .unwrap();
+    // As after a power failure, no checkpoint knows of the lost records.
+    for suffix in ["", ".tmp"] {
+        let name = format!("recovery-point-offset-checkpoint{suffix}");
+        std::fs::remove_file(directory.data().join(name)).unwrap();
+    }
 
     let broker = start(&directory, &[]);
     assert_eq!(broker.client().append(&topic, 0, batch(&["new"; 3])), 1);

@@ -21,9 +21,14 @@ fn segment(broker: &Broker, topic: &Topic, base: i64) -> PathBuf {
     broker.partition(topic, 0).join(format!("{base:020}.log"))
 }
 
+/// As a power failure does, of which no checkpoint knows.
 fn keep_first_batch(path: &Path) {
     let file = File::options().write(true).open(path).unwrap();
     file.set_len(batch(&["old"]).len() as u64).unwrap();
+    let log_dir = path.ancestors().nth(2).unwrap();
+    for suffix in ["", ".tmp"] {
+        fs::remove_file(log_dir.join(format!("recovery-point-offset-checkpoint{suffix}"))).unwrap();
+    }
 }
 
 /// Fetches through errors until it acquires something. Returns that with the offsets in the batches.

@@ -21,6 +21,7 @@ pub fn restart(disk: Arc<SimDisk>, remembered: Remembered) -> Alone {
         topic: "t".into(),
         log_dir: 0,
         remembered,
+        is_unidentified: false,
     };
     alone.shard.remember(PARTITION, found);
     alone
@@ -180,7 +181,8 @@ fn appends_wait_until_checkpoints_beyond_the_log_end_are_lowered() {
             ..Remembered::default()
         },
     );
-    alone.take_records(&[topic(), partition(&[1], &[1], 1, 1)]);
+    // An only replica would skip the missing offsets instead.
+    alone.take_records(&[topic(), partition(&[1, 2], &[1], 1, 1)]);
     #[allow(deprecated, reason = "its successor is private to the broker")]
     let entry = Mail::Durable {
         log_dir: 0,

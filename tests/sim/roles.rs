@@ -213,6 +213,7 @@ fn a_stop_before_the_first_image_leaves_what_is_known_of_the_logs() {
         let found = FoundDirectory {
             topic: "t".into(),
             log_dir: 0,
+            is_unidentified: false,
             remembered: Remembered {
                 high_watermark: Offset(7),
                 clean,

@@ -16,11 +16,12 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Whether a tiered log has yet to skip the offsets of unplaced records. They would hide remote segments beyond its end.
+/// Whether a log has yet to skip the offsets of lost or unplaced records. In a tiered one, they would hide remote segments
+/// beyond its end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum PendingSkip {
     None,
-    /// The replica does not lead until its log has been compared with the remote tier.
+    /// The replica does not lead until its log has been compared with the remote tier, if it has one.
     AfterComparison,
     /// The log is being reopened for it.
     Due,

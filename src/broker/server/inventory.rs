@@ -95,10 +95,14 @@ pub(super) fn remember_partitions(
             if stored.is_some() {
                 known.insert((id, topic.to_owned()));
             }
+            let remembered = directory.remembered(topic, index);
             let mut found = FoundDirectory {
                 topic: topic.into(),
                 log_dir,
-                remembered: directory.remembered(topic, index),
+                remembered,
+                is_unidentified: stored.is_none()
+                    && (remembered.recovery_point > Offset(0)
+                        || !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0)),
             };
             found.remembered.clean &= !moved.duplicates.unclean.contains(&path);
             if moved.duplicates.redundant.contains(&path) {

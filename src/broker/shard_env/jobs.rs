@@ -7,7 +7,7 @@ use crate::mail::{Answer, Computation, Computed, Outbox};
 use crate::store::jobs::Remove;
 use crate::store::journal::{Guarded, LoadBesideUnplaced, LogChange};
 use crate::store::{LoadFault, LoadOnlyCopy, LoadTiered, LogToLoad, OpenedLog};
-use crate::types::{Now, PartitionId, ReturnTo, TopicId};
+use crate::types::{Now, Offset, PartitionId, ReturnTo, TopicId};
 use millstream_auth::internal::kerberos;
 use std::any::Any;
 use std::hash::Hash;
@@ -192,6 +192,7 @@ impl ShardEnv {
                 load,
                 is_tiered,
                 is_compared: false,
+                lost_end: Offset(0),
                 id,
                 ledgers,
             };

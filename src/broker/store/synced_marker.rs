@@ -109,11 +109,6 @@ fn is_synced_each_time(config: &LogConfig) -> bool {
 }
 
 impl Store {
-    /// Whether the previous process has acknowledged only synced records, and none of them was lost since.
-    pub(crate) fn was_synced(&self) -> bool {
-        self.synced.trust == Trust::Inherited && self.integrity().corruptions().next().is_none()
-    }
-
     /// The log was opened without records that it has had, or may have had.
     pub(crate) fn doubt_records(&mut self) {
         let has_left_isr = false;

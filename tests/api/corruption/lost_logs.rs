@@ -8,20 +8,21 @@ use crate::tiers_command::run;
 use std::fs;
 
 #[test]
-fn only_replica_reports_a_lost_directory_segment_or_tail() {
+fn only_replica_reports_a_lost_directory_segment_or_tail_and_reuses_no_offset() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
-    let [folder, segment, tail, _] = ["folder", "segment", "tail", "intact"].map(|name| {
+    let logs = ["folder", "segment", "tail", "intact"].map(|name| {
         let topic = broker.topic(name, 1);
         for _ in 0..2 {
             broker.client().append(&topic, 0, batch(&["a", "b"]));
         }
-        first_segment(&broker, &topic)
+        (first_segment(&broker, &topic), topic)
     });
+    let [folder, segment, tail, _] = logs.each_ref().map(|(path, _)| path);
     broker.stop();
     fs::remove_dir_all(folder.parent().unwrap()).unwrap();
     fs::remove_file(segment).unwrap();
-    let bytes = fs::read(&tail).unwrap();
+    let bytes = fs::read(tail).unwrap();
     fs::write(tail, &bytes[..bytes.len() / 2]).unwrap();
 
     let broker = Broker::start(&directory, &[]);
@@ -35,4 +36,15 @@ fn only_replica_reports_a_lost_directory_segment_or_tail() {
         assert!(report.contains(lost), "{report}");
         assert!(broker.said().contains(lost), "{lost}");
     }
+
+    broker.kill();
+    let broker = Broker::start(&directory, &[]);
+    for (_, topic) in &logs {
+        assert_eq!(broker.client().append(topic, 0, batch(&["new"])), 4);
+    }
+    assert_eq!(
+        run(&broker, "consume tail -o beginning -e").ok(),
+        "a\nb\nnew\n"
+    );
+    assert_eq!(run(&broker, "consume folder -o beginning -e").ok(), "new\n");
 }

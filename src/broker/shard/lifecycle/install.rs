@@ -32,6 +32,7 @@ use crate::store::{LoadFault, LogToLoad, OpenedLog, Remembered, Store};
 use crate::types::{
     Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, PartitionIndex, ReturnTo, Timestamp, Uuid,
 };
+use millstream_remote::METADATA_TOPIC;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -349,11 +350,13 @@ impl Shard {
             let assigned_to = assigned
                 .directory_of(self.partitions.env().config.node_id)
                 .unwrap_or_default();
-            let there = self
-                .lifecycle
-                .found
-                .find(topic, id.index, self.partitions.env().config.node_id)
+            let (env, found) = (self.partitions.env(), &self.lifecycle.found);
+            let (node, is_first_image) = (env.config.node_id, env.image_offset.0 < 0);
+            // A later image may have a new topic under a name that the start has found.
+            let there = (found.find(topic, id.index, node))
+                .filter(|it| is_first_image || !it.is_held(assigned, node))
                 .cloned();
+            let vanished = (found.vanished(topic, id.index, node)).filter(|_| is_first_image);
             let crowds = crowds.get_or_insert_with(|| self.partitions_by_log_dir());
             // A replica that the start has not found may be in a directory that it could not read.
             let unreadable = { self.partitions.env().failed_dirs.first().copied() }
@@ -400,7 +403,6 @@ impl Shard {
                 cut: None,
                 now: now.wall,
             };
-            let vanished = self.lifecycle.found.vanished(topic, id.index);
             let creation = Creation {
                 install,
                 partition: MissingPartition {
@@ -418,6 +420,10 @@ impl Shard {
             };
             if self.lifecycle.missing.holds.directory(id).is_some() {
                 self.lifecycle.missing.hold(creation.partition, out);
+                continue;
+            }
+            if there.is_some_and(|it| it.is_held(assigned, node)) {
+                self.hold_unidentified(now, creation.partition, image, out);
                 continue;
             }
             if self.lifecycle.opening.over_limit.remove(&id)
@@ -487,6 +493,7 @@ impl Shard {
             QuarantineEvent::Admitted.send(out);
         }
         let config = self.topic_config(image, &partition.topic);
+        let is_registry = *partition.topic == *self.partitions.env().config.registry_topic();
         let id = partition.id;
         let assigned = image.partition(id.topic, id.index);
         let (epoch, replicas) = assigned.map_or((LeaderEpoch(0), 1), |(_, assigned)| {
@@ -506,7 +513,7 @@ impl Shard {
         correct_checkpoints(&mut self.partitions, id, partition.remembered, out);
         let (slot, adopted) = self.partitions.find(id).expect("just adopted");
         if replicas == 1 {
-            report_lost_end(adopted, partition.remembered);
+            report_lost_end(adopted, partition.remembered, is_registry);
         }
         let Remembered {
             high_watermark,
@@ -529,7 +536,7 @@ impl Shard {
             self.replicator().report_log(
                 slot,
                 epoch,
-                has_lost_records.then_some(high_watermark),
+                has_lost_records.then_some(partition.remembered),
                 out,
             );
         }
@@ -831,8 +838,9 @@ fn was_only_on_another_disk(
     partition.replicas == [node] && partition.directory_of(node).is_some_and(is_elsewhere)
 }
 
-/// Reports the synced records that are missing from the end of a sole replica's log, which may be all of them.
-fn report_lost_end(partition: &mut Partition, before: Remembered) {
+/// Reports the synced records that are missing from the end of a sole replica's log, which may be all of them, and has their
+/// offsets skipped before it leads. The schema registry counts its lost ids by the log's end, so its log stays short.
+fn report_lost_end(partition: &mut Partition, before: Remembered, is_registry: bool) {
     let end = partition.store.log().log_end();
     let lost = end.max(before.log_start)..before.recovery_point;
     if lost.is_empty() {
@@ -846,11 +854,29 @@ fn report_lost_end(partition: &mut Partition, before: Remembered) {
         partition.topic,
         partition.id.index
     );
+    // These logs get their records again, from the remote store or from the source.
+    let is_refilled = partition.is_tiered()
+        || *partition.topic == *METADATA_TOPIC
+        || partition.mirror().is_some();
+    let fits_segment = lost.end
+        <= partition
+            .store
+            .log()
+            .active_segment()
+            .base
+            .plus(i32::MAX.into());
+    if !is_refilled && !is_registry && fits_segment {
+        partition.store.skip_before_leading();
+    }
     partition.store.repairs().add_lost_range(lost);
 }
 
 /// Whether committed records may be lost if a replica starts again with an empty log.
 pub(super) fn is_relied_on(partition: &metadata::Partition, node: NodeId) -> bool {
-    let is_led_by_another = ![node, NO_LEADER].contains(&partition.leader);
-    partition.replicas.len() == 1 || is_candidate(partition, node) && !is_led_by_another
+    partition.replicas.len() == 1
+        || is_candidate(partition, node) && !is_led_by_another(partition, node)
+}
+
+pub(super) fn is_led_by_another(partition: &metadata::Partition, node: NodeId) -> bool {
+    ![node, NO_LEADER].contains(&partition.leader)
 }

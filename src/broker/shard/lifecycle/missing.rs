@@ -4,6 +4,7 @@
 //! They are tried again, one at a time and with growing pauses, until they are there. Until then the cluster
 //! tells of them without a leader ([`Image::without_leaders`]), as of any partition that is offline.
 
+use super::install::is_led_by_another;
 use super::missing_disks::Holds;
 use super::snapshots::SnapshotRestores;
 use crate::job::Stall;
@@ -65,6 +66,8 @@ pub(crate) struct Missing {
     /// Those that fell short of it. They are fetched again once they cannot be elected, at the latest after the next start,
     /// which reports an unclean shutdown.
     damaged: SortedSet<PartitionId>,
+    /// Those whose directories have records but no topic id. Once another broker leads, they are quarantined and fetched again.
+    unidentified: SortedSet<PartitionId>,
     pub(super) snapshots: SnapshotRestores,
     pub(super) holds: Holds,
     pause_ms: u64,
@@ -283,6 +286,35 @@ impl Shard {
         self.restore_snapshot(id, fault, out);
     }
 
+    /// Keeps a replica offline, and its files as they are, while no other broker leads.
+    pub(super) fn hold_unidentified(
+        &mut self,
+        now: Now,
+        mut partition: MissingPartition,
+        image: &Image,
+        out: &mut Outbox,
+    ) {
+        partition.why = format!(
+            "{directory}/partition.metadata has no topic id. If the records there are this topic's, run `printf 'version: 0\\ntopic_id: {}' \
+             > '{directory}/partition.metadata'`. If they are an earlier topic's, move the directory away. Then restart the broker",
+            partition.id.topic,
+            directory = partition.directory.display(),
+        );
+        error!(
+            "{}-{} stays offline here until another replica leads: {}",
+            partition.topic, partition.id.index, partition.why
+        );
+        self.lifecycle.missing.unidentified.insert(partition.id);
+        self.keep_offline(now, partition, image, out);
+    }
+
+    fn is_held_unidentified(&self, id: PartitionId) -> bool {
+        let env = self.partitions.env();
+        self.lifecycle.missing.unidentified.contains(&id)
+            && (env.newest_image.partition(id.topic, id.index))
+                .is_none_or(|(_, it)| !is_led_by_another(it, env.config.node_id))
+    }
+
     /// Reports a replica as offline, and retries it unless its log directory has failed.
     pub(super) fn keep_offline(
         &mut self,
@@ -340,6 +372,7 @@ impl Shard {
                 .contains(&partition.log_dir)
                 && !self.lifecycle.missing.is_loading_in(partition.log_dir)
                 && !awaits_election
+                && !self.is_held_unidentified(partition.id)
                 && self
                     .lifecycle
                     .missing
@@ -350,8 +383,9 @@ impl Shard {
         });
         let waiting = &mut self.lifecycle.missing.waiting;
         let Some(next) = usable.and_then(|position| waiting.remove(position)) else {
-            if !self.lifecycle.missing.damaged.is_empty() {
-                self.lifecycle.missing.pause(now);
+            let missing = &mut self.lifecycle.missing;
+            if !missing.damaged.is_empty() || !missing.unidentified.is_empty() {
+                missing.pause(now);
             }
             return;
         };
@@ -468,6 +502,7 @@ impl Shard {
         }
         self.lifecycle.missing.required_ends.remove(&id);
         self.lifecycle.missing.damaged.remove(&id);
+        self.lifecycle.missing.unidentified.remove(&id);
         self.lifecycle.missing.snapshots.forget(id);
         info!(%directory, "the partition is there now");
         let image = self.partitions.env().newest_image.clone();
@@ -511,6 +546,7 @@ impl Shard {
     fn remove_missing(&mut self, install: u64, partition: MissingPartition, out: &mut Outbox) {
         self.lifecycle.missing.required_ends.remove(&partition.id);
         self.lifecycle.missing.damaged.remove(&partition.id);
+        self.lifecycle.missing.unidentified.remove(&partition.id);
         self.lifecycle.unserved.remove(partition.id);
         self.lifecycle.missing.snapshots.forget(partition.id);
         tell_of_missing(partition.id, false, out);

@@ -1,15 +1,16 @@
 //! Partition directories that the start has found, until the first image says which are this broker's.
 //!
 //! A directory belongs to a replica if its name and its topic id both match, the id but for a flipped bit. Without an id
-//! the name suffices only for an only replica, whose id earlier releases did not sync. All other directories are strays.
+//! the name suffices only for an only replica, whose id earlier releases did not sync. Any other replica with records but
+//! without an id stays offline beside its files until another broker leads. All other directories are strays.
 //! Shard 0 sets them aside before any shard gets the image, so their names are free for new partitions: as deleted logs if
 //! a record has deleted them, and otherwise in the quarantine.
 
-use super::install::{is_relied_on, own_delete_delay_ms};
+use super::install::{is_led_by_another, is_relied_on, own_delete_delay_ms};
 use super::missing_disks::awaited_directory;
 use crate::log::is_near_topic_id;
 use crate::mail::{Change, Outbox, QuarantineEvent};
-use crate::metadata::{Image, Topic};
+use crate::metadata::{Image, Partition, Topic};
 use crate::mutation::{Mutation, planted};
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
@@ -31,6 +32,18 @@ pub struct FoundDirectory {
     pub log_dir: usize,
     /// What the checkpoints say of the partition.
     pub remembered: Remembered,
+    /// It has or had records, but no topic id.
+    pub is_unidentified: bool,
+}
+
+impl FoundDirectory {
+    /// Whether its replica stays offline: the records may be an earlier topic's, or the best copy of this one's.
+    pub(super) fn is_held(&self, partition: &Partition, node: NodeId) -> bool {
+        self.is_unidentified
+            && partition.replicas.len() > 1
+            && !is_led_by_another(partition, node)
+            && !planted(Mutation::AdoptedWithoutTopicId)
+    }
 }
 
 /// The directories of one name, at most one in each log directory. A missing topic id is [`Uuid::ZERO`].
@@ -55,10 +68,15 @@ pub(super) struct Inventory {
 }
 
 impl Inventory {
-    /// What the checkpoints say of an only replica whose directory is gone.
-    pub(super) fn vanished(&self, topic: &Topic, index: PartitionIndex) -> Option<Remembered> {
+    /// What the checkpoints say of a replica whose directory is gone, unless another replica is known to have its records.
+    pub(super) fn vanished(
+        &self,
+        topic: &Topic,
+        index: PartitionIndex,
+        node: NodeId,
+    ) -> Option<Remembered> {
         let remembered = self.vanished.get(&(topic.name.clone(), index))?;
-        (topic.partitions.get(&index)?.replicas.len() == 1).then_some(*remembered)
+        is_relied_on(topic.partitions.get(&index)?, node).then_some(*remembered)
     }
 
     /// The directory of the replica that `node` has of a partition.
@@ -69,13 +87,19 @@ impl Inventory {
         node: NodeId,
     ) -> Option<&FoundDirectory> {
         let candidates = self.by_name.get(&(topic.name.clone(), index))?;
-        let replicas = &topic.partitions.get(&index)?.replicas;
+        let partition = topic.partitions.get(&index)?;
+        let replicas = &partition.replicas;
         let with_id = |wanted| candidates.iter().find(|(id, _)| id.topic == wanted);
         let name_suffices = replicas.len() == 1 || planted(Mutation::AdoptedWithoutTopicId);
         let is_near = |(id, _): &&(PartitionId, _)| is_near_topic_id(id.topic, topic.id);
         let (_, found) = with_id(topic.id)
             .or_else(|| candidates.iter().find(is_near))
-            .or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))?;
+            .or_else(|| with_id(Uuid::ZERO).filter(|_| name_suffices))
+            .or_else(|| {
+                candidates
+                    .iter()
+                    .find(|(_, it)| it.is_held(partition, node))
+            })?;
         replicas.contains(&node).then_some(found)
     }
 }
@@ -139,6 +163,7 @@ impl Shard {
                 // Records that were never synced are missing too.
                 let end = remembered.recovery_point.max(remembered.high_watermark);
                 newest.recovery_point = newest.recovery_point.max(end);
+                newest.high_watermark = newest.high_watermark.max(remembered.high_watermark);
                 newest.log_start = newest.log_start.max(remembered.log_start);
             }
         }

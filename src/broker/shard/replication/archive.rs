@@ -17,7 +17,7 @@ impl Replicator<'_> {
         out: &mut Outbox,
     ) -> bool {
         let (partition, env) = self.partitions.slot_with_env(slot);
-        // Tiering was switched off before the comparison.
+        // There is no remote tier to compare with, or not any more.
         if partition.store.log().pending_skip == PendingSkip::AfterComparison
             && matches!(partition.state.pending_role(), Some(Turn::Lead(_)))
             && !partition.is_tiered()

@@ -63,7 +63,8 @@ impl Replicator<'_> {
         self.begin_truncation(id, cut, Some(Swap::Restart(Box::new(seed))), out)
     }
 
-    /// Reopens a tiered log that has been compared with the remote tier, so that it skips the offsets of its unplaced records.
+    /// Reopens a log so that it skips the offsets of its lost and unplaced records. A tiered one has been compared with the
+    /// remote tier.
     pub(super) fn skip_unplaced(&mut self, slot: PartitionSlot, out: &mut Outbox) {
         let partition = self.partitions.slot(slot);
         let (id, beyond) = (partition.id, partition.store.log().log_end().plus(1));
@@ -315,6 +316,12 @@ impl Replicator<'_> {
         };
         let is_tiered = partition.store.log().is_tiered();
         let is_skipping = partition.store.log().pending_skip == PendingSkip::Due;
+        let lost = partition
+            .store
+            .integrity()
+            .lost_ranges()
+            .filter(|_| !is_tiered);
+        let lost_end = lost.map(|it| it.end).max().unwrap_or_default();
         let then = move |_: &mut ReplicationService, job: &mut _, _, loaded, _: &mut Outbox| {
             let loaded = Box::new(loaded);
             *job = Some(FinishedJob::Reopen { slot, cut, loaded });
@@ -338,6 +345,7 @@ impl Replicator<'_> {
                     },
                     is_tiered,
                     is_compared: true,
+                    lost_end,
                     id,
                     ledgers: env.ledgers.clone(),
                 };

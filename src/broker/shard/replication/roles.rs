@@ -14,6 +14,7 @@ use crate::mail::{Ask, Mail, Outbox, ReplicaNews};
 use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
 use crate::shard::data::{Activity, Leadership, PartitionSlot, Turn};
+use crate::store::Remembered;
 use crate::store::Standing;
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
@@ -306,12 +307,12 @@ impl Replicator<'_> {
         salvages.is_unfinished(id)
     }
 
-    /// Tells the controller where a log ends in that leader epoch. `lost_end` is where its checkpoints say that it should.
+    /// Tells the controller where a log ends in that leader epoch. `before_loss` has its checkpoints, if it is shorter than they say.
     pub(crate) fn report_log(
         &mut self,
         slot: PartitionSlot,
         epoch: LeaderEpoch,
-        lost_end: Option<Offset>,
+        before_loss: Option<Remembered>,
         out: &mut Outbox,
     ) {
         let partition = self.partitions.slot(slot);
@@ -332,13 +333,15 @@ impl Replicator<'_> {
             leader_epoch: epoch.0,
             last_epoch: last_epoch.0,
             log_end: log_end.0,
-            committed_end: lost_end.unwrap_or(log.high_watermark()).0,
-            has_lost_records: lost_end.is_some(),
+            committed_end: before_loss
+                .map_or(log.high_watermark(), |it| it.high_watermark)
+                .0,
+            has_lost_records: before_loss.is_some(),
             is_epoch_doubted: log.doubted_batch().is_some(),
             is_salvaging: self.integrity.salvages.is_under_way(id, epoch),
             has_later_records: self.integrity.salvages.is_fetching(id, epoch),
             is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
-            synced_end: 0,
+            synced_end: before_loss.map_or(0, |it| it.high_watermark.min(it.recovery_point).0),
         };
         let (from, ask) = (
             Desk::Cluster.of(self.partitions.env().id),

@@ -1,4 +1,4 @@
-//! Opens an only replica that has [unplaced](super::unplaced) records, so that it does not give their offsets to others.
+//! Opens an only replica that has lost or [unplaced](super::unplaced) records, so that it does not give their offsets to others.
 
 use super::by_position::last_segment;
 use super::ledger::{Ledger, name_of};
@@ -8,22 +8,31 @@ use crate::io::Disk;
 use crate::job::{Job, jobs};
 use crate::log::PendingSkip;
 use crate::sorted::SortedMap;
-use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, files};
+use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, Store, files};
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
 use millstream_remote::METADATA_TOPIC;
 use std::io::{Error, ErrorKind, Result};
 use std::ops::Range;
 use std::sync::Arc;
 
+impl Store {
+    /// Has the offsets of the records that the log has lost at its end skipped before the replica leads.
+    pub(crate) fn skip_before_leading(&mut self) {
+        self.log.pending_skip = PendingSkip::AfterComparison;
+    }
+}
+
 jobs! {
     /// Opens an only replica that may have unplaced records. It takes those that continue it, and skips the offsets of the others.
     /// A tiered log skips them only if it `is_compared` with the remote tier, and otherwise has a [`PendingSkip`].
-    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, is_compared: bool, id: PartitionId, ledgers: Vec<Arc<Ledger>>)
+    /// The offsets before `lost_end` are skipped as well.
+    LoadBesideUnplaced(disk, load: LogToLoad, is_tiered: bool, is_compared: bool, lost_end: Offset, id: PartitionId,
+        ledgers: Vec<Arc<Ledger>>)
         in Bulk -> std::result::Result<OpenedLog, LoadFault>
     {
         let mut unplaced = Vec::from_iter(ledgers.iter().flat_map(|it| it.take_unplaced(id)));
         unplaced.retain(|it| !disk.list(&it.path).is_err_and(|error| error.kind() == ErrorKind::NotFound));
-        let result = open_beside(disk, &load, is_tiered, is_compared, &mut unplaced);
+        let result = open_beside(disk, &load, is_tiered, is_compared, lost_end, &mut unplaced);
         if !result.as_ref().is_ok_and(|it| it.log.pending_skip == PendingSkip::None) {
             ledgers[0].note_unplaced(id, unplaced);
         }
@@ -36,6 +45,7 @@ fn open_beside(
     load: &LogToLoad,
     is_tiered: bool,
     is_compared: bool,
+    lost_end: Offset,
     unplaced: &mut Vec<Unplaced>,
 ) -> std::result::Result<OpenedLog, LoadFault> {
     let directory = &load.directory;
@@ -76,7 +86,9 @@ fn open_beside(
         LoadOnlyCopy { load, is_tiered }.run(disk)
     };
     let mut opened = open(load.remembered.clean)?;
-    if unplaced.iter().all(|it| it.end <= opened.log.log_end()) {
+    let used_end =
+        |unplaced: &[Unplaced]| unplaced.iter().map(|it| it.end).fold(lost_end, Offset::max);
+    if used_end(unplaced) <= opened.log.log_end() {
         return Ok(opened);
     }
     let is_entry = |it: &Unplaced| super::is_unplaced_entry(&name_of(&it.path));
@@ -90,7 +102,7 @@ fn open_beside(
     if has_grown {
         opened = open(false)?;
     }
-    let skipped = opened.log.log_end()..unplaced.iter().map(|it| it.end).max().unwrap_or_default();
+    let skipped = opened.log.log_end()..used_end(unplaced);
     if skipped.is_empty() {
         return Ok(opened);
     }
@@ -106,7 +118,7 @@ fn open_beside(
     )?;
     warn!(
         directory = %directory.display(),
-        "offsets {} to {} are skipped, because a crash has taken some of their records and left the others unplaced. If a \
+        "offsets {} to {} are skipped, because their records are lost or unplaced. If a \
          segment was taken away, stop the broker and put it back before producers return",
         skipped.start,
         skipped.end.plus(-1)

@@ -10,7 +10,8 @@ use crate::several::balancer::DECOMMISSION;
 use crate::several::cluster::{CONTROLLER, Copies, LOG_DIRS, copy, mount};
 use crate::several::faults::SECOND_US;
 use crate::several::replicas::partitions;
-use millstream::metadata::{DIRECTORY, Resource};
+use millstream::metadata::{DIRECTORY, NO_LEADER, Resource};
+use millstream::store::files;
 use millstream_remote::METADATA_TOPIC;
 use std::path::Path;
 
@@ -44,9 +45,9 @@ impl Run<'_> {
 
     /// Waits for the cluster to heal, and replaces what a damaged node cannot mend.
     pub fn mend(&mut self) {
-        let is_over = self.wait(PATIENCE_US, |run| {
-            run.fleet.refusal().is_some() || run.unhealthy().is_none()
-        });
+        let has_ended = |run: &mut Self| run.fleet.refusal().is_some() || run.unhealthy().is_none();
+        let is_over = self.wait(PATIENCE_US, has_ended)
+            || self.restore_topic_ids(self.victim) && self.wait(PATIENCE_US, has_ended);
         if let Some((machine, error)) = self.fleet.refusal() {
             self.note(format!("machine {machine} refuses to run: {error}"));
             self.count("refusals of damaged nodes", 1);
@@ -64,6 +65,37 @@ impl Run<'_> {
             self.rebuild(self.victim);
         }
         self.await_health();
+    }
+
+    /// Writes the topic ids that a node's replicas of offline partitions lack, and restarts it. Returns whether there were any.
+    fn restore_topic_ids(&mut self, machine: usize) -> bool {
+        let (disk, image) = (self.disk(machine), self.image());
+        let mut missing = Vec::new();
+        for (topic, (id, index), _) in partitions(&image).filter(|(.., it)| it.leader == NO_LEADER)
+        {
+            let text = format!("version: 0\ntopic_id: {id}");
+            for log_dir in LOG_DIRS.map(Path::new) {
+                let directory = log_dir.join(format!("{topic}-{index}"));
+                let file = directory.join(files::PARTITION_METADATA);
+                if disk.names(&directory).is_some()
+                    && disk.content(&file).unwrap_or_default() != text.as_bytes()
+                {
+                    missing.push((file, text.clone()));
+                }
+            }
+        }
+        if missing.is_empty() {
+            return false;
+        }
+        self.halt(&[machine], Some(Crash::Kill));
+        for (file, text) in missing {
+            self.note(format!("{} is written again", file.display()));
+            let is_written =
+                (0..100).any(|_| files::write_whole(&*disk, &file, text.as_bytes()).is_ok());
+            assert!(is_written, "the disk takes no file");
+        }
+        self.fleet.resume(&[machine]);
+        true
     }
 
     /// Any way in which a process may end without a loss; `None` is a controlled shutdown.
