@@ -53,7 +53,7 @@ const POLL_US: u64 = 100_000;
 const BUGS: [(Bug, u64); 3] = [
     (Bug::UnreachableLeaderReplaced, 16),
     (Bug::TransferCountsAsSilence, 33),
-    (Bug::HandoverSkipped, 190),
+    (Bug::HandoverSkipped, 192),
 ];
 
 /// The same for the second set of scenes.
