@@ -241,7 +241,8 @@ pub mod internal {
     pub use crate::store::checkpoints::read_checkpoint_copy;
     pub use crate::store::epochs::check_leader_epochs;
     pub use crate::store::journal::{
-        Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, read_journals, replay_journals,
+        Journaled, REPLAY_SYNC_THREADS, Replayed, Unwritten, marks_absent_journal, read_journals,
+        replay_journals,
     };
     pub use crate::store::quarantine::deleted::DeletedName;
     pub use crate::store::quarantine::deleted::links::target as link_target;

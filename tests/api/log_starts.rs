@@ -2,9 +2,10 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::changed_disks::wait_for_isr;
-use crate::delete_records::delete;
+use crate::delete_records::{delete, earliest};
 use crate::findings::{await_cleared, await_finding};
 use crate::members::until;
+use crate::records::batch;
 use crate::remote_reads::{
     SEGMENT, TIERED, consume, fill, list, list_within, settings, wait_for_local_start,
 };
@@ -370,4 +371,34 @@ fn local_retention_waits_until_the_leader_epochs_are_synced() {
     assert_eq!(list(&mut client, &topic, -4).offset, 0);
     fs::remove_dir(&obstacle).unwrap();
     wait_for_local_start(&mut client, &topic, 7 * SEGMENT);
+}
+
+/// A partition whose first two records are deleted, in a log directory that has lost what it knew of that.
+fn moved_after_a_deletion() -> (Directory, Topic) {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    broker.client().append(&topic, 0, batch(&["a", "b", "c"]));
+    assert_eq!(delete(&mut broker.client(), &topic, 2).0, ErrorCode::NONE);
+    broker.kill();
+    for checkpoint in crate::journal::files_with(&directory.data(), "-checkpoint") {
+        fs::remove_file(checkpoint).unwrap();
+    }
+    (directory, topic)
+}
+
+#[test]
+fn deletion_travels_with_the_partitions_directory() {
+    let (directory, topic) = moved_after_a_deletion();
+    let broker = Broker::start(&directory, &[]);
+    assert_eq!(earliest(&mut broker.client(), &topic).0, 2);
+}
+
+#[test]
+fn start_file_that_another_broker_has_outdated_deletes_nothing() {
+    let (directory, topic) = moved_after_a_deletion();
+    let epochs = directory.data().join("t-0/leader-epoch-checkpoint");
+    fs::write(epochs, "0\n1\n0 0\n").unwrap();
+    let broker = Broker::start(&directory, &[]);
+    assert_eq!(earliest(&mut broker.client(), &topic).0, 0);
 }

@@ -307,6 +307,43 @@ fn copy_of_a_killed_brokers_directory_has_every_record() {
     writer.assert_served_from(0);
 }
 
+/// Copies only the partition `t-0` of a killed broker, which the broker then gets back without its journals.
+fn assert_copy_shows_its_lack(directory: &Directory) {
+    let (partition, copy) = (directory.data().join("t-0"), Directory::new());
+    disks::copy(&partition, &copy.path().join("t-0"));
+    let ran = log(&["verify"], copy.path());
+    assert!(ran.code == 1 && ran.out.contains("may lack"), "{ran:?}");
+
+    log(&["replay"], &directory.data()).ok();
+    disks::copy(&partition, &copy.path().join("whole/t-0"));
+    log(&["verify"], &copy.path().join("whole")).ok();
+    let broker = start(directory);
+    assert!(!broker.said().contains("may lack"));
+    broker.stop();
+
+    fs::remove_dir_all(&partition).unwrap();
+    fs::rename(copy.path().join("t-0"), &partition).unwrap();
+    let broker = start(directory);
+    assert!(broker.said().contains("t-0 may lack"), "{}", broker.said());
+    broker.stop();
+    log(&["verify"], &partition).ok();
+}
+
+#[test]
+fn copy_of_a_partition_shows_that_it_lacks_staged_records() {
+    assert_copy_shows_its_lack(&killed_with_staged_records().0);
+}
+
+#[test]
+fn copy_of_a_partition_shows_that_it_lacks_records_of_the_durable_journal() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[ONE_SHARD]);
+    let topic = broker.topic_with("t", 1, &[("flush.messages", "1")]);
+    crate::journal::append_until_journaled(&broker, &broker, &topic);
+    broker.kill();
+    assert_copy_shows_its_lack(&directory);
+}
+
 #[test]
 fn consumers_and_lookups_by_time_read_staged_records() {
     let directory = Directory::new();

@@ -5,8 +5,8 @@
 //! a follower's retention, the end of tiering, lost files, a wrong checkpoint. The offsets in between are *in doubt*, until
 //! the replica has copied them or the other replicas have confirmed that they are gone (`replica::StartInquiry`).
 //!
-//! The agreed start is kept in a file that Apache Kafka ignores. The file never deletes a record, and a log without it, or
-//! with a damaged one, trusts its own start:
+//! The agreed start is kept in a file that Apache Kafka ignores. A log without it, or with a damaged one, trusts its own
+//! start. The file also takes a deletion along when the directory is moved by hand (`server/inventory/moved_logs.rs`):
 //!
 //! ```text
 //! <crc32c of the rest, in hex>
@@ -522,21 +522,31 @@ impl AgreedStart {
     }
 
     /// The content of the file, if that is due. A log that has no front to lose needs none, nor does an only replica,
-    /// except for an unmarked deletion. A tiered log records every start, so that a later one is known to be another broker's.
+    /// except for a deletion that is unmarked, or whose records are still in a segment. A tiered log records every start, so
+    /// that a later one is known to be another broker's.
     pub(crate) fn begin_write(&mut self, log: &Log) -> Option<Vec<u8>> {
+        if self.is_written {
+            return None;
+        }
         let has_front = self.doubt.is_some() || log.active_segment().base > Offset(0);
+        let first_base = log.segments().next().map_or(self.offset, |it| it.base);
+        // What retention has deleted would only expire again.
+        let has_deleted_records = self.offset > first_base.max(self.confirmed_end);
         let is_needed = self.stored.is_some()
+            || has_deleted_records
             || self.unmarked_deletion.is_some()
             || log.is_tiered() && log.log_start() > Offset(0)
             || self.role != ReplicaRole::Sole && has_front;
-        if self.is_written || !is_needed {
+        if !is_needed {
             return None;
         }
         self.is_written = true;
-        self.stored = Some(
-            self.stored
-                .map_or(self.offset, |stored| stored.min(self.offset)),
-        );
+        let without_file = if has_deleted_records {
+            first_base
+        } else {
+            self.offset
+        };
+        self.stored = Some(self.stored.unwrap_or(without_file).min(self.offset));
         let mut epochs = self
             .doubt
             .as_ref()

@@ -2,18 +2,20 @@
 //!
 //! A partition directory that was moved by hand leaves its entries behind, and a redundant copy may know of a later log
 //! start offset. The first image removes such entries from their old files, so the start writes them to the new ones.
+//! If the old log directory is gone, or the log is a copy from elsewhere, only its own files tell what it has deleted or lacks.
 
 use crate::config::BrokerConfig;
-use crate::io::Disk;
+use crate::io::{Disk, Entry};
 use crate::job::Job;
-use crate::log;
-use crate::server::boot::{Directory, StartError, at};
+use crate::log::{self, FileKind, Stage};
+use crate::server::boot::{Directory, StartError, at, parse_partition_directory};
 use crate::server::duplicates::{Duplicates, Name, Places, find_duplicates, list_places};
 use crate::shard::{CLEANED, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use crate::sorted::SortedSet;
 use crate::store::Content;
 use crate::store::checkpoints::WriteCheckpoint;
-use crate::store::side_files::witnessed_start;
+use crate::store::journal::marks_absent_journal;
+use crate::store::side_files::{read_epochs, read_start_file, witnessed_start};
 use crate::types::Offset;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -65,7 +67,45 @@ impl MovedLogs {
         for (log_dir, name, start) in found.log_starts {
             moved.raise(directories, log_dir, LOG_STARTS, &name, start);
         }
+        for log_dir in 0..directories.len() {
+            if !directories[log_dir].is_failed {
+                moved.read_own_files(disk, directories, log_dir);
+            }
+        }
         Ok(moved)
+    }
+
+    /// Applies what the logs of a directory say of themselves. What cannot be read is reported when its log is opened.
+    fn read_own_files(&mut self, disk: &dyn Disk, directories: &mut [Directory], log_dir: usize) {
+        let root = directories[log_dir].path.clone();
+        for partition in disk.list(&root).unwrap_or_default() {
+            let path = root.join(&partition.name);
+            let Some((topic, index)) = parse_partition_directory(&partition.name) else {
+                continue;
+            };
+            if self.duplicates.redundant.contains(&path) || self.aliases.contains(&path) {
+                continue;
+            }
+            let files = disk.list(&path).unwrap_or_default();
+            if (files.iter()).any(|file| marks_absent_journal(disk, &root, &file.name)) {
+                error!(
+                    "{} may lack its newest acknowledged records: it was separated from the journals of its log \
+                     directory before they were replayed. The last shutdown counts as unclean, and records that no \
+                     other replica has are lost",
+                    path.display()
+                );
+                directories[log_dir].clean = false;
+            }
+            let Some(start) = deleted_before(disk, &path) else {
+                continue;
+            };
+            // A checkpoint has no entry for a log that starts with its first segment.
+            let name = (topic.to_owned(), index.0);
+            let is_listed = entry(&directories[log_dir], RECOVERY_POINTS, &name).is_some();
+            if !is_listed || first_segment(&files).is_some_and(|base| base < start) {
+                self.raise(directories, log_dir, LOG_STARTS, &name, start);
+            }
+        }
     }
 
     /// Call it after the checkpoints' repair, which restores what they had on disk.
@@ -173,4 +213,21 @@ impl MovedLogs {
 
 fn entry(directory: &Directory, checkpoint: &str, name: &Name) -> Option<Offset> {
     directory.checkpoints[checkpoint].get(name).copied()
+}
+
+/// The offset before which a log's records were deleted on purpose, if it has any such. Two files have to agree: the leader
+/// epochs have no checksum, and a broker that ignores the agreed start may have truncated the log since.
+fn deleted_before(disk: &dyn Disk, path: &Path) -> Option<Offset> {
+    let agreed = read_start_file(disk, path).ok()??.agreed;
+    let first_epoch = read_epochs(disk, path).ok()?.entries().first()?.start;
+    Some(agreed.min(first_epoch)).filter(|start| *start > Offset(0))
+}
+
+fn first_segment(files: &[Entry]) -> Option<Offset> {
+    files
+        .iter()
+        .find_map(|file| match log::parse_file_name(&file.name)? {
+            (base, FileKind::Log, Stage::Live) => Some(base),
+            _ => None,
+        })
 }

@@ -7,7 +7,7 @@ use super::ledger::name_of;
 use super::listing::{Journal, Listing, at};
 use super::names::{self, JournalKind, RunId};
 use super::slots::{SLOT_BYTES, Slot, StreamId, StreamState};
-use super::{fence, parallel};
+use super::{fence, marks, parallel};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::log::{self, FileKind, Stage};
 use crate::sorted::{SortedMap, SortedSet};
@@ -79,6 +79,9 @@ pub(super) struct Catalog {
     by_name: SortedMap<String, Vec<(PathBuf, Option<TopicId>)>>,
     /// The `-delete` directories.
     deleted: SortedMap<PartitionId, Vec<PathBuf>>,
+    /// The runs of all journals and ledgers, and the marks of any run.
+    runs: SortedSet<RunId>,
+    marks: Vec<(RunId, PathBuf)>,
     /// These three are empty without a journal of an earlier release.
     pub(super) by_marker: SortedMap<StreamId, Vec<PathBuf>>,
     pub(super) by_segment: SortedMap<Offset, Vec<PathBuf>>,
@@ -106,6 +109,8 @@ impl Catalog {
             ledgers,
             is_fenced: !fence::is_lifted(disk, log_dir)?,
         });
+        self.runs.extend(listing.ledgers.iter().copied());
+        (self.runs).extend(listing.journals.iter().filter_map(|it| it.run));
         let partitions = Vec::from_iter(listing.subdirectories.iter().filter_map(|name| {
             let deleted = DeletedName::parse(name).map(|it| it.partition);
             let index = deleted.or_else(|| partition_index(name))?;
@@ -115,7 +120,7 @@ impl Catalog {
         let contents = parallel::map(&partitions, threads, |(name, _, is_deleted)| {
             let directory = log_dir.join(name);
             let topic = probable_topic_of(disk, &directory).unwrap_or_default();
-            let files = (with_markers && !is_deleted).then(|| disk.list(&directory));
+            let files = (!is_deleted).then(|| disk.list(&directory));
             (directory, topic, files)
         });
         for ((name, index, is_deleted), (directory, topic, files)) in
@@ -134,7 +139,11 @@ impl Catalog {
                     .or_default()
                     .push(directory.clone());
             }
-            match files {
+            for file in files.iter().flatten().flatten() {
+                let mark = marks::run_of(&file.name).map(|run| (run, directory.join(&file.name)));
+                self.marks.extend(mark);
+            }
+            match files.filter(|_| with_markers) {
                 Some(Ok(files)) => self.add_files(&directory, &files),
                 Some(Err(error)) => self.unlisted.push((directory.clone(), error)),
                 None => {}
@@ -162,8 +171,12 @@ impl Catalog {
         }
     }
 
-    /// Opening a log would remove its marker too, but with a sync of its directory.
+    /// Removes the marks of the journals that were replayed, and the markers. Opening a log would remove those too, but with
+    /// a sync of its directory.
     pub(super) fn remove_markers(&self, disk: &dyn Disk) {
+        for (_, mark) in self.marks.iter().filter(|(run, _)| self.runs.contains(run)) {
+            let _ = disk.unlink(mark);
+        }
         for (id, directories) in &self.by_marker {
             let name =
                 log::staged_file_name(Offset(id.0 as i64), FileKind::TxnIndex, Stage::Deleted);

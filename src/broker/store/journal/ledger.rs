@@ -7,6 +7,7 @@
 use super::block::Label;
 use super::fence;
 use super::listing::Listing;
+use super::marks;
 use super::names::{JournalKind, RunId};
 use super::pending::Pending;
 use super::replay::replay_at_shutdown;
@@ -333,6 +334,13 @@ impl Ledger {
             )
         };
         if let Some(file) = &file {
+            let mark = directory.join(marks::name(self.run, stream));
+            match state {
+                StreamState::Open => drop(disk.open(&mark, OpenMode::Create)?),
+                // A mark that stays only makes the next start careful.
+                StreamState::Ended => drop(disk.unlink(&mark)),
+                StreamState::Detached => {}
+            }
             let (generation, directory) = (stream.generation(), key.0.clone());
             let slot = Slot {
                 generation,

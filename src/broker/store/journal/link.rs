@@ -103,7 +103,10 @@ jobs! {
         }
         match begun {
             // Another job has probably made room meanwhile.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => ledger.begin(disk, &directory, label)?,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                ledger.begin(disk, &directory, label)?;
+                disk.sync_directory(&directory)?;
+            }
             begun => begun?,
         }
         ledger.sync_beginnings(disk)

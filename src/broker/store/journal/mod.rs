@@ -8,6 +8,7 @@
 //!   counts until the [`ledger`] says that it has ended, which is durable before a truncation, a seal or a deletion.
 //! - The log directory has a [`fence`] against other brokers before the first entry is written, and until none is left. The
 //!   broker's other log directories get theirs at the same time.
+//! - A partition's directory has one of the [`marks`] for as long as it has a stream.
 //! - A replay ([`place`]) drops a batch only if its stream has ended, a log has the same records, or a log shows that they
 //!   were deleted or truncated. It quarantines a batch that fits no log ([`unplaced`]), and a partition whose batches
 //!   cannot be read or written stays offline ([`pending`]).
@@ -35,6 +36,7 @@ mod ledger;
 mod link;
 mod listing;
 mod markers;
+mod marks;
 mod names;
 mod only_replica;
 mod page;
@@ -55,6 +57,7 @@ pub(super) use block::{ENTRY_HEADER_BYTES, Label};
 pub(crate) use commit::{COMMITS_MAX, Commit, FillJournal, JournalFile, OpenJournal};
 pub(crate) use ledger::{Guarded, Ledger, LogChange};
 pub(super) use link::{Link, StreamKey};
+pub use marks::marks_absent_journal;
 pub(crate) use names::{JournalKind, is_unplaced_entry, journal_kind};
 pub(crate) use only_replica::LoadBesideUnplaced;
 pub(crate) use page::PageWriter;

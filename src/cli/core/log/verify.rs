@@ -12,7 +12,7 @@ use crate::output::Out;
 use clap::Args;
 use millstream::internal::{
     BatchOrderCheck, IndexFiles, LogIndexCheck, check_leader_epochs, is_snapshot,
-    read_checkpoint_copy,
+    marks_absent_journal, read_checkpoint_copy,
 };
 use millstream::log::{
     Epochs, FileKind, OffsetCheckpoint, Stage, file_name, parse_offsets, parse_partition_metadata,
@@ -27,7 +27,7 @@ use millstream::types::Offset;
 use millstream::wire::{MetadataRecord, Reader};
 use serde_json::{Value, json};
 use std::fs;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// Checks CRCs, offsets, indexes and checkpoints; exits with 1 if anything is wrong.
@@ -62,6 +62,16 @@ struct Findings {
     recovery_points: SortedMap<PathBuf, Option<OffsetCheckpoint>>,
     /// Which file, and what is wrong with it.
     problems: Vec<(PathBuf, String)>,
+}
+
+/// Whether a partition's file marks a journal that is not beside the partition, which may be reached through a link.
+fn is_without_its_journal(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    let is_absent = |path: io::Result<PathBuf>| {
+        let log_dir = path.as_ref().ok().and_then(|it| it.ancestors().nth(2));
+        log_dir.is_some_and(|it| marks_absent_journal(&Files, it, &name))
+    };
+    is_absent(std::path::absolute(file)) && is_absent(fs::canonicalize(file))
 }
 
 impl Verify {
@@ -282,6 +292,13 @@ impl Findings {
                 Kind::Batches => self.snapshot(path)?,
                 _ => {}
             }
+        }
+        if files.iter().any(|(path, _)| is_without_its_journal(path)) {
+            self.problem(
+                directory,
+                "may lack its newest records, which were in a journal of its log directory: run `millstream log \
+                 replay` on the original log directories, and copy it again",
+            );
         }
         logs.sort();
         let first = logs.first().map_or(Offset(0), |(base, _)| *base);
