@@ -8,6 +8,7 @@ mod boot;
 mod case_probe;
 mod certificates;
 pub(crate) mod check;
+mod clock_file;
 mod complaints;
 mod directory_checks;
 mod discover;

@@ -23,6 +23,7 @@ use crate::events::EventRecorder;
 use crate::io::Socket;
 use crate::job::BoxedJob;
 use crate::monitoring::Node;
+use crate::shard_env::ExpiryClock;
 use crate::store::journal::REPLAY_SYNC_THREADS;
 use crate::sys::{
     self, BackendKind, Files, InlineWrites, Kernel, KernelConfig, KernelError, Residency,
@@ -131,6 +132,7 @@ struct Start {
     inline_writes: Arc<InlineWrites>,
     accepted: sys::AcceptedSockets,
     has_hung_write: Arc<AtomicBool>,
+    clock: ExpiryClock,
     restart_trials: Arc<Trials>,
     channels: Channels,
     probe: Probe,
@@ -164,6 +166,7 @@ fn run(
     let trials = Arc::new(Trials::default());
     let sampler = Sampler::new(shards, config.stall_threshold_us());
     let event_log = events::new_log(config);
+    let (clock, _clock_file) = super::clock_file::start(config);
     std::thread::scope(|scope| {
         let mut threads = Vec::with_capacity(shards);
         for (shard, ((worker, events), inbox)) in
@@ -181,6 +184,7 @@ fn run(
                 inline_writes: hung_writes.counter(shard),
                 accepted: hung_writes.accepted(),
                 has_hung_write: hung_writes.flag(),
+                clock: clock.clone(),
                 restart_trials: trials.clone(),
                 channels: Channels {
                     events,
@@ -293,7 +297,7 @@ impl Start {
         worker.measure_with(sys::monotonic_ns);
         worker.prefetch_with(sys::prefetch);
         let shard = worker.shard();
-        worker.watch_machine(self.has_hung_write, sys::suspended_ms);
+        worker.watch_machine(self.has_hung_write, self.clock);
         worker.report_restart_trials(self.restart_trials);
         worker.record_events_with(self.recorder);
         let mut kernel = match Kernel::with_backend(self.backend, &self.kernel, tasks) {

@@ -91,7 +91,7 @@ use crate::config::BrokerConfig;
 use crate::log::Isolation;
 use crate::mail;
 use crate::metadata::Image;
-use crate::shard_env::ShardEnv;
+use crate::shard_env::{ExpiryClock, ShardEnv};
 use crate::types::{Now, Offset, PartitionId, Prefetch, ShardId, Timestamp};
 use control::ControlPlane;
 use coordinators::Coordinators;
@@ -164,11 +164,11 @@ impl Shard {
     }
 
     /// Sets the flag that is raised while a hanging disk blocks a shard of this broker.
-    /// `suspended_ms` reads how long the machine has been suspended.
-    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, suspended_ms: fn() -> u64) {
+    /// The shard's expiry time begins with `clock`.
+    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, clock: ExpiryClock) {
         let env = self.partitions.env_mut();
         env.has_hung_write = flag;
-        env.clock.watch_suspensions(suspended_ms);
+        env.clock = clock;
     }
 
     /// Whether a hanging disk blocks a shard of this broker.

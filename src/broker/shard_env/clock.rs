@@ -1,6 +1,10 @@
 //! The time by which records, offsets and producers expire: the wall clock, unless that has jumped or is ahead of the
 //! cluster's. A jump ahead that lasts for an hour is taken as a correction, or else retention would never resume on a
-//! machine that has booted without the time. The time in which the machine was suspended has passed, and is no jump.
+//! machine that has booted without the time.
+//!
+//! A *gap* is time that the broker has not witnessed, because it was stopped or its machine was suspended. It cannot be told
+//! from a jump, so it too counts only after an hour of running. It is no fault, though, and stays out of the steady clock,
+//! which the other brokers are told.
 //!
 //! Each clock is kept as its offset from the monotonic clock, in ms.
 
@@ -19,11 +23,34 @@ const PROBATION_US: u64 = 3_600_000_000;
 /// How long the cluster's time may take to confirm the end of a suspension, in microseconds.
 const RESUME_US: u64 = 10_000_000;
 
+/// The newest of so many gaps absorbs further ones.
+const GAPS_MAX: usize = 8;
+
 /// Reads how long the machine has been suspended in all, in ms. The monotonic clock leaves that time out.
 pub(crate) type SuspendedMs = fn() -> u64;
 
+#[derive(Clone, Copy)]
+struct Gap {
+    /// The steady clock without this gap and the later ones.
+    before_ms: i64,
+    until_us: u64,
+}
+
+/// What a broker's next start has to know of its clock.
+#[derive(PartialEq, Debug)]
+pub(crate) struct StoredClock {
+    /// The steady time.
+    pub(crate) time: Timestamp,
+    /// The time without each gap, and the rest of that gap's probation in microseconds.
+    pub(crate) gaps: Vec<(Timestamp, u64)>,
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct ExpiryClock {
+    /// The oldest first.
+    gaps: Vec<Gap>,
+    /// How far they held the expiry time back when it was last read.
+    gaps_ms: u64,
     /// With the suspended time that `steady_ms` includes.
     suspensions: Option<(SuspendedMs, u64)>,
     /// Until then the clock is expected to be ahead of the cluster's time, which is from before a suspension.
@@ -53,12 +80,69 @@ fn time_at(offset_ms: i64, now: Now) -> Timestamp {
 }
 
 impl ExpiryClock {
-    pub(crate) fn watch_suspensions(&mut self, suspended_ms: SuspendedMs) {
-        self.suspensions = Some((suspended_ms, suspended_ms()));
+    /// The clock of a broker that starts. Without a `stored` one it trusts the wall clock.
+    pub(crate) fn start(
+        stored: Option<StoredClock>,
+        now: Now,
+        suspended_ms: SuspendedMs,
+    ) -> ExpiryClock {
+        let mut clock = ExpiryClock {
+            suspensions: Some((suspended_ms, suspended_ms())),
+            steady_ms: Some(offset_ms(now.wall, now)),
+            ..ExpiryClock::default()
+        };
+        if let Some(StoredClock { time, gaps }) = stored {
+            for (before, left_us) in gaps.into_iter().chain([(time, PROBATION_US)]) {
+                clock.add_gap(
+                    offset_ms(before, now),
+                    now.monotonic_us + left_us.min(PROBATION_US),
+                );
+            }
+        }
+        clock
     }
 
-    /// Adds new suspensions to the steady clock. The cluster's time stays until the controller tells it again, because
-    /// the kernel measures a suspension by the hardware clock, which may be wrong.
+    pub(crate) fn store(&mut self, now: Now) -> StoredClock {
+        let time = self.steady_time(now).min(now.wall);
+        let stored = |gap: &Gap| {
+            (
+                time_at(gap.before_ms, now),
+                gap.until_us.saturating_sub(now.monotonic_us),
+            )
+        };
+        StoredClock {
+            time,
+            gaps: self.gaps.iter().map(stored).collect(),
+        }
+    }
+
+    fn add_gap(&mut self, before_ms: i64, until_us: u64) {
+        let is_full = self.gaps.len() == GAPS_MAX;
+        match self.gaps.last_mut() {
+            // A restart that adds no time does not begin a probation.
+            _ if self.steady_ms <= Some(before_ms.saturating_add_unsigned(TOLERANCE_MS)) => {}
+            Some(newest) if is_full => {
+                newest.before_ms = newest.before_ms.min(before_ms);
+                newest.until_us = until_us;
+            }
+            _ => self.gaps.push(Gap {
+                before_ms,
+                until_us,
+            }),
+        }
+    }
+
+    /// Ends the gaps that have served their probation, or that a correction of the clock has closed.
+    fn end_gaps(&mut self, now: Now) {
+        let steady_ms = self.steady_ms;
+        self.gaps.retain(|gap| {
+            now.monotonic_us < gap.until_us
+                && Some(gap.before_ms.saturating_add_unsigned(TOLERANCE_MS)) < steady_ms
+        });
+    }
+
+    /// Adds new suspensions to the steady clock, as a gap. The cluster's time stays until the controller tells it again,
+    /// because the kernel measures a suspension by the hardware clock, which may be wrong.
     fn count_suspensions(&mut self, now: Now) {
         let Some((suspended_ms, counted_ms)) = &mut self.suspensions else {
             return;
@@ -69,9 +153,13 @@ impl ExpiryClock {
             return;
         }
         *counted_ms += new_ms;
+        let before_ms = self.steady_ms;
         let jump_ms = self.jump.as_mut().map(|(jump_ms, _)| jump_ms);
         for offset_ms in self.steady_ms.iter_mut().chain(jump_ms) {
             *offset_ms = offset_ms.saturating_add_unsigned(new_ms);
+        }
+        if let Some(before_ms) = before_ms {
+            self.add_gap(before_ms, now.monotonic_us + PROBATION_US);
         }
         if self.ahead_ms == 0 {
             self.resuming_until_us = now.monotonic_us + RESUME_US;
@@ -92,14 +180,21 @@ impl ExpiryClock {
         self.cluster_ms.is_none() && self.awaited_until_us > Some(now.monotonic_us)
     }
 
-    /// The wall clock without its jumps. A jump to the time of the cluster is a correction, and is accepted.
+    /// The wall clock without its jumps. A jump to the time of the cluster, or back into a gap, is a correction, and is
+    /// accepted.
     pub(crate) fn steady_time(&mut self, now: Now) -> Timestamp {
         self.count_suspensions(now);
+        self.end_gaps(now);
         let wall_ms = offset_ms(now.wall, now);
         let agrees = |other_ms: i64| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS;
         let jump = self.jump.take().filter(|(jump_ms, _)| agrees(*jump_ms));
         let since_us = jump.map_or(now.monotonic_us, |(_, since_us)| since_us);
+        let is_in_gap = |gap: &Gap| {
+            gap.before_ms.saturating_sub_unsigned(TOLERANCE_MS) <= wall_ms
+                && Some(wall_ms) < self.steady_ms
+        };
         let is_confirmed = self.cluster_ms.is_some_and(agrees)
+            || self.gaps.iter().any(is_in_gap)
             || now.monotonic_us.saturating_sub(since_us) >= PROBATION_US;
         match self.steady_ms {
             Some(steady_ms) if !agrees(steady_ms) && !is_confirmed => {
@@ -127,23 +222,36 @@ impl ExpiryClock {
         self.is_awaiting = is_held || now.monotonic_us < self.resuming_until_us;
         let wall = if is_held { Timestamp(0) } else { wall };
         self.ahead_ms = now.wall.0.abs_diff(wall.0);
-        Now { wall, ..now }
+        let before_gaps = self.gaps.iter().map(|gap| time_at(gap.before_ms, now));
+        let witnessed = before_gaps.fold(wall, Timestamp::min);
+        self.gaps_ms = wall.0.abs_diff(witnessed.0);
+        Now {
+            wall: witnessed,
+            ..now
+        }
     }
 
-    /// How far the expiry time lags behind the wall clock now, in ms, and when the wall clock's jump will be trusted.
+    /// How far the expiry time lags behind the wall clock now, in ms, and when its jump and the gaps will be trusted.
     pub(crate) fn lag(&self, now: Now) -> (u64, Option<Timestamp>) {
         let wall_ms = offset_ms(now.wall, now);
         let mut others = self.steady_ms.iter().chain(&self.cluster_ms);
-        if others.all(|other_ms| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS) {
+        if self.gaps.is_empty() && others.all(|other_ms| other_ms.abs_diff(wall_ms) <= TOLERANCE_MS)
+        {
             return (0, None);
         }
         let mut clock = self.clone();
         clock.read(now);
-        let trusted_at = clock.jump.map(|(_, since_us)| {
-            let left_us = (since_us + PROBATION_US).saturating_sub(now.monotonic_us);
+        let jump_until_us = clock.jump.map(|(_, since_us)| since_us + PROBATION_US);
+        let ends_us = clock
+            .gaps
+            .iter()
+            .map(|gap| gap.until_us)
+            .chain(jump_until_us);
+        let trusted_at = ends_us.max().map(|until_us| {
+            let left_us = until_us.saturating_sub(now.monotonic_us);
             Timestamp(now.wall.0.saturating_add_unsigned(left_us / 1000))
         });
-        (clock.ahead_ms(), trusted_at)
+        (clock.ahead_ms().saturating_add(clock.gaps_ms), trusted_at)
     }
 
     /// How far the wall clock is behind the cluster's, or else the steady one, in ms. 0 while they agree.
@@ -170,7 +278,8 @@ impl ExpiryClock {
 
     /// How far the time for new stamps, the latest of the clocks, was ahead of the expiry time when that was last read.
     pub(crate) fn stamps_ahead_ms(&self) -> u64 {
-        self.ahead_ms.saturating_add(self.last_behind_ms)
+        let lag_ms = self.ahead_ms.saturating_add(self.gaps_ms);
+        lag_ms.saturating_add(self.last_behind_ms)
     }
 
     pub(crate) fn last_behind_ms(&self) -> u64 {
@@ -194,6 +303,61 @@ mod tests {
             monotonic_us: second as u64 * 1_000_000,
             wall: Timestamp(1000 * DAY_MS + second * 1000 + error_ms),
         }
+    }
+
+    /// The clock of a broker that stops at one time and starts at another.
+    fn restarted(mut clock: ExpiryClock, stop: Now, start: Now) -> ExpiryClock {
+        ExpiryClock::start(Some(clock.store(stop)), start, || 0)
+    }
+
+    #[test]
+    fn gap_counts_after_an_hour_and_is_no_fault() {
+        let mut clock = restarted(ExpiryClock::default(), at(0, 0), at(0, DAY_MS));
+        assert_eq!(clock.read(at(3599, DAY_MS)), at(3599, 0));
+        assert_eq!(
+            (clock.ahead_ms(), clock.stamps_ahead_ms()),
+            (0, DAY_MS as u64)
+        );
+        assert_eq!(clock.steady_time(at(3599, DAY_MS)), at(3599, DAY_MS).wall);
+        assert_eq!(clock.read(at(3600, DAY_MS)), at(3600, DAY_MS));
+    }
+
+    #[test]
+    fn restart_does_not_confirm_a_jump() {
+        let mut clock = ExpiryClock::default();
+        clock.read(at(0, 0));
+        for second in 1..20 {
+            clock = restarted(clock, at(second, DAY_MS), at(second, DAY_MS));
+            assert_eq!(clock.read(at(second, DAY_MS)), at(second, 0));
+        }
+    }
+
+    #[test]
+    fn broker_that_never_runs_for_an_hour_still_comes_to_count_each_gap() {
+        for run_seconds in [1800, 100] {
+            let mut clock = ExpiryClock::default();
+            for day in 0..200 {
+                let second = day * run_seconds;
+                clock = restarted(
+                    clock,
+                    at(second, day * DAY_MS),
+                    at(second, (day + 1) * DAY_MS),
+                );
+                let now = at(second, (day + 1) * DAY_MS);
+                let lag_days = (now.wall.0 - clock.read(now).wall.0) / DAY_MS;
+                let runs_per_hour = 3600 / run_seconds;
+                let expected = runs_per_hour.min(day + 1)..=2 * runs_per_hour;
+                assert!(expected.contains(&lag_days), "day {day}: {lag_days}");
+            }
+        }
+    }
+
+    #[test]
+    fn correction_of_a_clock_that_started_ahead_is_no_jump_back() {
+        let mut clock = restarted(ExpiryClock::default(), at(0, 0), at(0, 365 * DAY_MS));
+        assert_eq!(clock.read(at(50, 0)), at(50, 0));
+        assert_eq!(clock.behind_ms(at(51, 0)), 0);
+        assert_eq!(clock.lag(at(51, 0)), (0, None));
     }
 
     #[test]

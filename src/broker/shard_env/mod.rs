@@ -10,6 +10,7 @@ mod mirrors;
 mod placement;
 mod tiers;
 
+pub(crate) use clock::{ExpiryClock, StoredClock};
 pub(crate) use descriptors::Descriptors;
 pub(crate) use failures::{is_candidate, is_electable};
 pub(crate) use jobs::Service;
@@ -28,7 +29,6 @@ use crate::store::journal::{Ledger, Pending};
 use crate::store::log_dir_check::KnownDirectory;
 use crate::tiers::RemoteSegments;
 use crate::types::{Now, Offset, PartitionId, ShardId};
-use clock::ExpiryClock;
 use jobs::Continuation;
 use millstream_remote::{DeletionMark, RemoteStorage};
 use mirrors::MirrorNotes;
@@ -188,7 +188,7 @@ impl ShardEnv {
             _ if self.id != ShardId(0) => {}
             (false, seconds @ 1..) => error!(
                 "the clock is {seconds} s ahead of the time that has passed or of the other brokers, so retention does \
-                 not follow it: correct it; if it is right, wait an hour or restart this broker"
+                 not follow it: correct it; if it is right, wait an hour"
             ),
             (true, 0) => info!("retention follows the clock again"),
             _ => {}

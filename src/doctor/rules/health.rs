@@ -74,7 +74,7 @@ fn clock_findings(node: i32, health: &Health) -> Vec<Finding> {
                 )
                 .evidence([evidence])
                 .fix(
-                    "Correct the clock or, if it is right, restart the broker.",
+                    "Correct the clock or, if it is right, restart the broker. Retention follows a jump ahead after an hour.",
                     &[],
                 ),
             );

@@ -25,8 +25,7 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 }
 "#;
 
-/// A broker with one record that is kept for half an hour, after the event of that name.
-fn broker_after(directory: &Directory, event: &str) -> Broker {
+fn start(directory: &Directory) -> Broker {
     let [source, library] = ["clocks.c", "clocks.so"].map(|it| directory.path().join(it));
     fs::write(&source, CLOCKS).unwrap();
     let compiled = Command::new("cc")
@@ -46,13 +45,14 @@ fn broker_after(directory: &Directory, event: &str) -> Broker {
     ];
     let mut serve = command(&directory.data(), &settings);
     serve.env("LD_PRELOAD", library);
-    let broker = Broker::run(directory, serve);
+    Broker::run(directory, serve)
+}
+
+/// A broker with one record that is kept for half an hour, after the event of that name.
+fn broker_after(directory: &Directory, event: &str) -> Broker {
+    let broker = start(directory);
     // A shard has read its clock once it has deleted something.
-    let expired = broker.topic_with("expired", 8, &[("retention.ms", "1")]);
-    for index in 0..8 {
-        broker.client().append(&expired, index, batch(&["a"]));
-    }
-    await_empty(&broker, "expired");
+    await_retention(&broker);
     let topic = broker.topic_with("t", 1, &[("retention.ms", "1800000")]);
     broker.client().append(&topic, 0, batch(&["a"]));
     fs::write(directory.path().join(event), "").unwrap();
@@ -64,13 +64,38 @@ fn await_empty(broker: &Broker, topic: &str) {
     until(consume, |ran| ran.code == 0 && ran.out.is_empty());
 }
 
+/// Waits until retention has visited both shards.
+fn await_retention(broker: &Broker) {
+    let name = format!("expired-{}", now_ms());
+    let expired = broker.topic_with(&name, 8, &[("retention.ms", "1")]);
+    for index in 0..8 {
+        broker.client().append(&expired, index, batch(&["a"]));
+    }
+    await_empty(broker, &name);
+}
+
 #[test]
-fn retention_counts_the_time_of_a_suspension() {
+fn suspension_deletes_nothing_at_once_and_is_no_fault() {
     let directory = Directory::new();
     let broker = broker_after(&directory, "suspended");
-    await_empty(&broker, "t");
+    await_retention(&broker);
+    assert_eq!(run(&broker, "consume t --exit").ok(), "a\n");
     assert_eq!(run(&broker, "cluster health").ok(), "healthy\n");
     assert!(!broker.said().contains("the clock is"));
+}
+
+#[test]
+fn restarts_with_a_wrong_clock_delete_nothing_until_the_operator_accepts_it() {
+    let directory = Directory::new();
+    broker_after(&directory, "jumped").kill();
+    for _ in 0..2 {
+        let broker = start(&directory);
+        await_retention(&broker);
+        assert_eq!(run(&broker, "consume t --exit").ok(), "a\n");
+        broker.stop();
+    }
+    fs::remove_file(directory.data().join("millstream.clock")).unwrap();
+    await_empty(&start(&directory), "t");
 }
 
 #[test]

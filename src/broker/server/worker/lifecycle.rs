@@ -9,6 +9,7 @@ use crate::net::Disconnect;
 use crate::server::Progress;
 use crate::server::restart_trial::Trials;
 use crate::shard::Shard;
+use crate::shard_env::ExpiryClock;
 use crate::types::Now;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -26,8 +27,8 @@ impl Worker {
     }
 
     /// See [`Shard::watch_machine`].
-    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, suspended_ms: fn() -> u64) {
-        self.shard.watch_machine(flag, suspended_ms);
+    pub(crate) fn watch_machine(&mut self, flag: Arc<AtomicBool>, clock: ExpiryClock) {
+        self.shard.watch_machine(flag, clock);
     }
 
     pub(crate) fn report_restart_trials(&mut self, trials: Arc<Trials>) {
