@@ -128,7 +128,7 @@ impl RemoteConfig {
     /// The configured store. It is first contacted when it is used.
     pub fn open_store(&self) -> Arc<dyn ObjectStore> {
         let store: Box<dyn ObjectStore> = match &self.backend {
-            Backend::Directory(root) => Box::new(DirectoryStore::new(root.clone())),
+            Backend::Directory(root) => Box::new(DirectoryStore::new(root.clone(), &self.prefix)),
             Backend::S3(s3) => Box::new(S3Store::new(S3Config::clone(s3))),
         };
         if !self.is_prefix_masked {

@@ -21,12 +21,17 @@ pub(crate) fn segment_name(topic: &str, partition: PartitionId, start: Offset, i
     format!("{}{:020}-{id}", partition_folder(topic, partition), start.0)
 }
 
+fn split_id(text: &str) -> Option<(&str, Uuid)> {
+    let (head, id) = text.split_at_checked(text.len().checked_sub(ID_LENGTH)?)?;
+    Some((head.strip_suffix('-')?, Uuid::parse(id)?))
+}
+
+pub(crate) fn is_topic_folder(name: &str) -> bool {
+    split_id(name).is_some()
+}
+
 /// The inverse of [`segment_name`].
 pub(crate) fn parse_segment_name(name: &str) -> Option<(&str, PartitionId, Offset, Uuid)> {
-    fn split_id(text: &str) -> Option<(&str, Uuid)> {
-        let (head, id) = text.split_at_checked(text.len().checked_sub(ID_LENGTH)?)?;
-        Some((head.strip_suffix('-')?, Uuid::parse(id)?))
-    }
     let mut parts = name.split('/');
     let (topic, topic_id) = split_id(parts.next()?)?;
     let index = parts.next()?.parse().ok().filter(|&index| index >= 0)?;

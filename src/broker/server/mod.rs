@@ -38,6 +38,7 @@ mod peer_tickets;
 mod placement;
 mod post;
 mod preflight;
+mod private_files;
 mod progress;
 mod recent_metadata;
 mod requests;

@@ -13,14 +13,27 @@ use std::fs;
 use std::io::{Error, ErrorKind, Result};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::os::fd::{BorrowedFd, IntoRawFd, OwnedFd, RawFd};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Records and secrets are for the broker's user and its group, whatever the umask allows.
+const FILE_MODE: u32 = 0o640;
+const DIRECTORY_MODE: u32 = 0o770;
 
 /// The file system of this machine. A file closes on a `reaper` thread, because the last close of
 /// an unlinked segment frees its pages for tens of milliseconds; a locked file closes, and so
 /// unlocks, at once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Files;
+
+impl Files {
+    /// The user who owns the files that this process creates.
+    pub(crate) fn owner() -> u32 {
+        // SAFETY: the call has no arguments, and cannot fail.
+        unsafe { libc::geteuid() }
+    }
+}
 
 impl Disk for Files {
     fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>> {
@@ -173,7 +186,7 @@ impl Disk for Files {
     }
 
     fn create_directory(&self, path: &Path) -> Result<()> {
-        fs::create_dir(path)
+        fs::DirBuilder::new().mode(DIRECTORY_MODE).create(path)
     }
 
     fn remove_directory(&self, path: &Path) -> Result<()> {
@@ -299,7 +312,7 @@ fn open_descriptor(path: &Path, flags: OFlag) -> Result<OwnedFd> {
     let flags = flags | OFlag::O_CLOEXEC;
     within_limit(|| {
         loop {
-            match open(path, flags, Mode::from_bits_truncate(0o644)) {
+            match open(path, flags, Mode::from_bits_truncate(FILE_MODE)) {
                 Err(nix::errno::Errno::EINTR) => continue,
                 other => return Ok(other?),
             }

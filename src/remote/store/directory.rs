@@ -6,13 +6,14 @@
 mod direct;
 
 use super::{ObjectInfo, ObjectStore, Page, check_key, read_source};
+use crate::keys::is_topic_folder;
 use crate::{Error, ErrorKind, Result};
 use direct::Transfer;
 use millstream_formats::internal::ColdSort;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind as IoKind, Read, Write};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -25,18 +26,43 @@ const PAGE_OBJECTS: usize = if cfg!(test) { 3 } else { 20_000 };
 /// A deletion removes empty folders, and can do so between a writer's `mkdir` and `open`.
 const CREATE_ATTEMPTS: u32 = 4;
 
+/// The permissions of users who are neither a file's owner nor in its group.
+const OTHERS: u32 = 0o007;
+
 #[derive(Debug)]
 pub(crate) struct DirectoryStore {
     root: PathBuf,
     /// The file system on which the root was first seen.
     device: OnceLock<u64>,
+    /// The key prefix, below which the topics' folders are.
+    prefix: String,
 }
 
 impl DirectoryStore {
-    pub(crate) fn new(root: PathBuf) -> DirectoryStore {
+    pub(crate) fn new(root: PathBuf, prefix: &str) -> DirectoryStore {
         DirectoryStore {
             root,
             device: OnceLock::new(),
+            prefix: prefix.to_owned(),
+        }
+    }
+
+    /// Takes other users' access to the topics that an earlier release has uploaded. Only a folder's owner can do that, so
+    /// a failure is left to the broker that has created it.
+    fn close_topics(&self) {
+        let (parent, start) = self.prefix.rsplit_once('/').unwrap_or(("", &self.prefix));
+        let entries = fs::read_dir(self.root.join(parent)).into_iter();
+        for entry in entries.flatten().flatten() {
+            let name = entry.file_name();
+            let name = name.to_str().and_then(|it| it.strip_prefix(start));
+            if name.is_some_and(is_topic_folder)
+                && let Ok(folder) = entry.metadata()
+                && folder.is_dir()
+                && folder.mode() & OTHERS != 0
+            {
+                let closed = fs::Permissions::from_mode(folder.mode() & !OTHERS);
+                let _ = fs::set_permissions(entry.path(), closed);
+            }
         }
     }
 
@@ -57,7 +83,11 @@ impl DirectoryStore {
         };
         let is_empty =
             || fs::read_dir(&self.root).is_ok_and(|mut entries| entries.next().is_none());
-        if *self.device.get_or_init(|| device) != device && is_empty() {
+        let first_device = self.device.get_or_init(|| {
+            self.close_topics();
+            device
+        });
+        if *first_device != device && is_empty() {
             return missing("is now empty and on another file system");
         }
         Ok(())
@@ -79,7 +109,7 @@ impl DirectoryStore {
     fn create(&self, key: &str, partial: &Path) -> io::Result<File> {
         let open = || {
             for folder in self.folders(key) {
-                match fs::create_dir(folder) {
+                match fs::DirBuilder::new().mode(0o777 & !OTHERS).create(folder) {
                     Err(error) if error.kind() != IoKind::AlreadyExists => return Err(error),
                     _ => {}
                 }
@@ -88,6 +118,7 @@ impl DirectoryStore {
                 .write(true)
                 .create(true)
                 .truncate(false)
+                .mode(0o666 & !OTHERS)
                 .open(partial)
         };
         let mut attempts = 1;
@@ -264,7 +295,7 @@ mod tests {
             let root =
                 std::env::temp_dir().join(format!("millstream-{}-{name}", std::process::id()));
             fs::create_dir(&root).unwrap();
-            Scratch(DirectoryStore::new(root))
+            Scratch(DirectoryStore::new(root, ""))
         }
 
         fn put(&self, key: &str, bytes: &[u8]) -> Result<()> {
@@ -394,5 +425,20 @@ mod tests {
                 ErrorKind::Unsupported
             );
         }
+    }
+
+    #[test]
+    fn other_users_can_read_neither_new_objects_nor_earlier_topics() {
+        let store = Scratch::new("modes");
+        let earlier = format!("old-{}", "A".repeat(22));
+        for name in [&earlier, "foreign"] {
+            let folder = store.0.root.join(name);
+            fs::create_dir(&folder).unwrap();
+            fs::set_permissions(folder, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        store.put("new/object", b"record").unwrap();
+        let access = [&earlier, "new", "new/object", "foreign"]
+            .map(|name| fs::metadata(store.0.root.join(name)).unwrap().mode() & OTHERS);
+        assert_eq!(access, [0, 0, 0, 0o5]);
     }
 }
