@@ -11,6 +11,7 @@ use crate::registration::Quorum;
 use crate::settings::{BROKER, described};
 use crate::three::Three;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -282,6 +283,102 @@ fn misspelled_quorum_setting_founds_no_cluster() {
     );
     Broker::start(&home, &[]).stop();
     Broker::start(&home, &[setting]).stop();
+}
+
+#[test]
+fn node_that_is_meant_for_a_cluster_founds_none_without_quorum_settings() {
+    let (home, setting) = (Directory::new(), "default.replication.factor=3");
+    let refusal = failure(&home.data(), &[setting]);
+    assert!(refusal.contains("no quorum is configured"), "{refusal}");
+    assert!(!home.data().exists());
+    Broker::start(&home, &[]).stop();
+    Broker::start(&home, &[setting]).stop();
+}
+
+/// Serves `point/data`, with `disk` mounted at `point` if `is_mounted`.
+fn serve_on_disk(home: &Directory, is_mounted: bool) -> Command {
+    let serve = command(&home.path().join("point/data"), &[]);
+    let script = match is_mounted {
+        true => "mount --bind disk point && exec \"$@\"",
+        false => "exec \"$@\"",
+    };
+    let mut confined = Command::new("unshare");
+    confined.args(["-rm", "sh", "-c", script, "sh"]);
+    confined.arg(serve.get_program()).args(serve.get_args());
+    confined.current_dir(home.path());
+    confined.env("XDG_STATE_HOME", home.path().join("state"));
+    confined
+}
+
+#[machine::needs(mount_namespace)]
+#[test]
+fn node_does_not_start_while_the_disk_of_its_data_is_not_mounted() {
+    let home = Directory::new();
+    let [disk, point] = ["disk", "point"].map(|it| home.path().join(it));
+    for path in [&disk, &point] {
+        fs::create_dir(path).unwrap();
+    }
+    let start = |is_mounted| Broker::run(&home, serve_on_disk(&home, is_mounted)).stop();
+    let refusal = || {
+        let broker = Broker::spawn(&home, serve_on_disk(&home, false));
+        let said = until(|| broker.said(), |it| it.contains("is not mounted"));
+        assert_eq!(broker.ended().code(), Some(1));
+        said
+    };
+    // The cluster of this first start stays beneath the mount point.
+    start(false);
+    start(true);
+    refusal();
+    fs::remove_dir_all(point.join("data")).unwrap();
+    refusal();
+    assert!(!point.join("data").exists());
+
+    fs::remove_dir_all(disk.join("data")).unwrap();
+    start(true);
+    let said = refusal();
+    let (_, note) = said.trim_end().rsplit_once("remove ").unwrap();
+    fs::remove_file(note).unwrap();
+    start(false);
+}
+
+/// The files below `path` that other users can read.
+fn public_files(path: &Path) -> Vec<String> {
+    let mode = fs::metadata(path).unwrap().permissions().mode();
+    match (path.is_dir(), mode & 0o007) {
+        (_, 0) => Vec::new(),
+        (false, _) => vec![path.display().to_string()],
+        (true, _) => (fs::read_dir(path).unwrap())
+            .flat_map(|entry| public_files(&entry.unwrap().path()))
+            .collect(),
+    }
+}
+
+#[test]
+fn other_users_can_read_no_records_even_if_an_earlier_release_has_written_them() {
+    let home = Directory::new();
+    let serve = command(&home.data(), &[]);
+    let mut permissive = Command::new("sh");
+    permissive.args(["-c", "umask 0 && exec \"$@\"", "sh"]);
+    permissive.arg(serve.get_program()).args(serve.get_args());
+    let broker = Broker::run(&home, permissive);
+    let topic = broker.topic_with("t", 1, &[("flush.messages", "1")]);
+    crate::journal::append_until_journaled(&broker, &broker, &topic);
+    broker.kill();
+    let open_to_others = |arguments: &[&str]| {
+        let chmod = Command::new("chmod")
+            .args(arguments)
+            .arg(home.data())
+            .status();
+        assert!(chmod.unwrap().success());
+    };
+    open_to_others(&["o+rx"]);
+    assert_eq!(public_files(&home.data()), [""; 0]);
+
+    open_to_others(&["-R", "o+rX"]);
+    Broker::start(&home, &[]).stop();
+    let mut public = public_files(&home.data());
+    public.retain(|it| it.contains("/t-0/") || it.contains(METADATA_LOG));
+    assert_eq!(public, [""; 0]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::shard::RECOVERY_POINTS;
 use crate::store::checkpoints::read_checkpoint_copy;
 use crate::store::reserve;
 use crate::sys::Files;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const AUTO_FORMAT: &str = "millstream.auto.format.enable";
 
@@ -40,7 +40,16 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), StartError> {
              cluster of its own: correct the name, or remove the setting"
         )));
     }
-    check_mounts(config)?;
+    if let Some(sign) = config.sign_of_a_forgotten_quorum()
+        && !has_metadata_log(config)
+        && !has_run_before(config)
+    {
+        return Err(StartError(format!(
+            "{sign}, but no quorum is configured, so this node would found a cluster of its own: list the cluster's \
+             controllers in controller.quorum.voters, even if this node is the only one"
+        )));
+    }
+    super::mounts::check(config)?;
     if config.value(AUTO_FORMAT) == Some("false")
         && let Some(directory) = unformatted(config).next()
     {
@@ -78,62 +87,4 @@ fn unformatted(config: &BrokerConfig) -> impl Iterator<Item = PathBuf> {
         check_writable(directory.ancestors().find(|path| path.exists())?).ok()?;
         Some(directory)
     })
-}
-
-/// Refuses to format a directory below a mount point of `/etc/fstab` on which nothing is mounted.
-pub(super) fn check_mounts(config: &BrokerConfig) -> Result<(), StartError> {
-    for directory in unformatted(config) {
-        let tables = ["/etc/fstab", "/proc/self/mountinfo"].map(std::fs::read_to_string);
-        if let [Ok(fstab), Ok(mountinfo)] = tables
-            && let Some(point) = unmounted_point(&directory, &fstab, &mountinfo)
-        {
-            return Err(StartError(format!(
-                "{} is not formatted, and /etc/fstab names a file system for {} that is not mounted: mount it, or \
-                 remove that entry",
-                directory.display(),
-                point.display()
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// The formats are those of fstab(5) and proc_pid_mountinfo(5). A mount closer to the directory makes an outer one irrelevant.
-fn unmounted_point(directory: &Path, fstab: &str, mountinfo: &str) -> Option<PathBuf> {
-    let innermost = |table: &str, column: usize| {
-        let lines = table
-            .lines()
-            .filter(|line| !line.trim_start().starts_with('#'));
-        let points = lines.filter_map(|line| line.split_whitespace().nth(column));
-        points
-            .map(|point| PathBuf::from(point.replace("\\040", " ")))
-            .filter(|point| point.parent().is_some() && directory.starts_with(point))
-            .max_by_key(|point| point.iter().count())
-    };
-    let wanted = innermost(fstab, 1)?;
-    let is_mounted = innermost(mountinfo, 4).is_some_and(|point| point.starts_with(&wanted));
-    (!is_mounted).then_some(wanted)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn directory_below_an_unmounted_fstab_entry_is_recognized() {
-        let fstab = "# /dev/sdd /srv xfs\nUUID=1 / ext4 defaults\n/dev/sdb /mnt/a/ xfs nofail\n\
-                     /dev/sdc /mnt/b\\040c xfs nofail\n/swap none swap sw";
-        let mountinfo = "20 1 8:1 / /mnt rw - ext4 /dev/sda1 rw\n21 1 8:2 / /mnt/a rw - xfs /dev/sdb rw\n\
-                         22 1 8:3 / /mnt/b\\040c/inner rw - xfs /dev/sde rw";
-        for (directory, expected) in [
-            ("/mnt/a/kafka", None),
-            ("/mnt/b c/kafka", Some("/mnt/b c")),
-            ("/mnt/b c/inner/kafka", None),
-            ("/mnt/b cd", None),
-            ("/srv/kafka", None),
-        ] {
-            let found = unmounted_point(Path::new(directory), fstab, mountinfo);
-            assert_eq!(found, expected.map(PathBuf::from), "{directory}");
-        }
-    }
 }

@@ -25,7 +25,7 @@ pub fn format_storage(config: &BrokerConfig, format: &Format) -> Result<(), Star
     if !directories.iter().all(|path| is_new(disk, path)) {
         return check_storage(config, format);
     }
-    super::first_start::check_mounts(config)?;
+    super::mounts::check(config)?;
     let write = |directory: &Path, name: &str, bytes: &[u8]| {
         make_directories(disk, directory, &mut Vec::new())
             .and_then(|()| files::replace(disk, &directory.join(name), bytes))

@@ -32,6 +32,7 @@ mod log_condition;
 mod member;
 mod metadata_log;
 pub(crate) mod mirrors;
+mod mounts;
 pub mod notify;
 mod outbound;
 mod peer_tickets;

@@ -92,6 +92,7 @@ pub(super) fn serve_with(config: BrokerConfig, attach: &Attach<'_>) -> Result<()
             None => boot::prepare(&config, &*files, listeners, seed, now, REPLAY_SYNC_THREADS),
         }
     })?;
+    let _notes = super::mounts::note(&config);
     super::private_files::close_to_others(&config);
     let threads = Threads::start(
         &config,

@@ -5,7 +5,7 @@ use super::format::directories;
 use crate::config::BrokerConfig;
 use std::path::{Path, PathBuf};
 
-const TEMPORARY_ROOTS: [&str; 2] = ["/tmp", "/var/tmp"];
+pub(super) const TEMPORARY_ROOTS: [&str; 2] = ["/tmp", "/var/tmp"];
 /// Begins the name of the directory that systemd mounts there for a unit with `PrivateTmp=yes`.
 const PRIVATE_PREFIX: &str = "systemd-private-";
 

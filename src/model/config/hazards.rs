@@ -5,6 +5,7 @@
 use super::broker::BrokerConfig;
 use super::load::closest;
 use super::{Controllers, IGNORE_UNSUPPORTED, broker_property};
+use std::net::IpAddr;
 
 const VOTERS: &str = "controller.quorum.voters";
 const QUORUM: &[&str] = &[VOTERS, "controller.quorum.bootstrap.servers"];
@@ -74,6 +75,31 @@ pub fn misspelled_founding_setting(config: &BrokerConfig) -> Option<(&str, &'sta
     })
 }
 
+impl BrokerConfig {
+    /// A setting that only makes sense among several nodes, if there are no quorum settings.
+    pub fn sign_of_a_forgotten_quorum(&self) -> Option<String> {
+        if QUORUM.iter().any(|name| has_value(self, name)) {
+            return None;
+        }
+        let is_local = |host: &str| {
+            host.eq_ignore_ascii_case("localhost")
+                || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+        };
+        let open = self
+            .controller_listeners
+            .iter()
+            .find(|it| !is_local(&it.host));
+        match (open, self.replication_factor_default) {
+            (Some(listener), _) => Some(format!(
+                "the controller listener {} is open to other machines",
+                listener.name
+            )),
+            (None, factor @ 2..) => Some(format!("default.replication.factor is {factor}")),
+            (None, _) => None,
+        }
+    }
+}
+
 /// Also recognizes the name of an environment variable, and a list of voters under another name.
 fn resembled(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase().replace(['_', '-'], ".");
@@ -118,6 +144,24 @@ mod tests {
         assert_eq!(count(&[callback, MEMBER[0], MEMBER[1]]), 1);
         let accepted = (IGNORE_UNSUPPORTED, "policies,quota-callback");
         assert_eq!(count(&[policy, callback, accepted]), 0);
+    }
+
+    #[test]
+    fn settings_for_several_nodes_need_a_quorum() {
+        let has_sign = |settings: &[(&str, &str)]| {
+            let config = BrokerConfig::of(settings).unwrap();
+            config.sign_of_a_forgotten_quorum().is_some()
+        };
+        let replicas = ("default.replication.factor", "3");
+        let names = ("controller.listener.names", "CONTROLLER");
+        let open = ("listeners", "PLAINTEXT://a:9092,CONTROLLER://a:9093");
+        let local = (
+            "listeners",
+            "PLAINTEXT://a:9092,CONTROLLER://127.0.0.1:9093",
+        );
+        assert!(has_sign(&[replicas]) && has_sign(&[names, open]));
+        assert!(!has_sign(&[]) && !has_sign(&[names, local]));
+        assert!(!has_sign(&[replicas, names, open, (VOTERS, "1@a:9093")]));
     }
 
     #[test]
