@@ -20,6 +20,10 @@ const OF_IMAGES: [(&str, &str); 4] = [
 /// in a volume at `/var/lib/kafka`.
 const DECLARED_BY_KAFKA: &str = "/var/lib/kafka/data";
 
+/// The folder on the image's volume that stands for `/`, for any other directory without a volume. It is hidden, because the
+/// volume may be a log directory too.
+const ROOT_ON_OWN: &str = ".root";
+
 /// Where apache/kafka's data goes if a volume is mounted at `/tmp`.
 const BELOW_TMP: &str = "/tmp/kafka-logs";
 
@@ -47,8 +51,8 @@ impl Mount {
     }
 }
 
-/// In a container, moves directories that would be on Kafka's declared volume to the image's own, and warns of the others
-/// that no volume holds. Some runtimes create no volume for an image that declares one.
+/// In a container, moves new directories that no volume would hold to the image's own, and warns of those that stay without
+/// one. Some runtimes create no volume for an image that declares one.
 pub(super) fn keep_on_volumes(translation: &mut Translation<'_>) {
     let root = translation.mount_at(Path::new("/"));
     if !translation.is_mount_point(Path::new(OWN)) && !root.is_some_and(|it| it.is_overlay) {
@@ -74,8 +78,14 @@ pub(super) fn keep_on_volumes(translation: &mut Translation<'_>) {
 
 fn keep_on_volume(translation: &mut Translation<'_>, directory: &str) -> String {
     let path = Path::new(directory);
-    // Where the data is while nothing is mounted at Kafka's volume.
-    let substitute = path.strip_prefix(DECLARED_BY_KAFKA).ok().map(|rest| {
+    // Where the data is while no volume is mounted for it.
+    let below_own = match path.strip_prefix(DECLARED_BY_KAFKA) {
+        Ok(rest) => Ok(rest.to_owned()),
+        Err(_) => path
+            .strip_prefix("/")
+            .map(|rest| Path::new(ROOT_ON_OWN).join(rest)),
+    };
+    let substitute = below_own.ok().map(|rest| {
         let components = Path::new(OWN).components().chain(rest.components());
         components.collect::<PathBuf>().display().to_string()
     });

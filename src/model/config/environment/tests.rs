@@ -445,8 +445,8 @@ fn data_stays_on_a_volume_where_apache_kafka_has_one() {
     assert_eq!(used.value("log.dirs"), "/var/lib/kafka/data");
     assert!(used.logs("WARN /var/lib/kafka/data is not on a volume"));
     let several = image("KAFKA_LOG_DIRS=/var/lib/kafka/data/a,/b");
-    assert_eq!(several.value("log.dirs"), "/var/lib/millstream/a,/b");
-    assert!(several.logs("WARN /b is not on a volume"));
+    assert_eq!(several.value("log.dirs"), "/var/lib/millstream/a,/var/lib/millstream/.root/b");
+    assert!(!several.logs("WARN"));
     let earlier = || declared().holding("/var/lib/millstream/meta.properties", "");
     assert_eq!(earlier().value("log.dirs"), "/var/lib/millstream");
     let mounted_later = earlier().mounting("/var/lib/kafka/data");
