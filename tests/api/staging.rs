@@ -315,8 +315,8 @@ fn assert_copy_shows_its_lack(directory: &Directory) {
     assert!(ran.code == 1 && ran.out.contains("may lack"), "{ran:?}");
 
     log(&["replay"], &directory.data()).ok();
-    disks::copy(&partition, &copy.path().join("whole/t-0"));
-    log(&["verify"], &copy.path().join("whole")).ok();
+    disks::copy(&partition, &copy.path().join("whole-0"));
+    log(&["verify"], &copy.path().join("whole-0")).ok();
     let broker = start(directory);
     assert!(!broker.said().contains("may lack"));
     broker.stop();
