@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: "The clock of {{ $labels.instance }} is ahead"
-          description: Retention does not follow it. Correct the clock or, if it is right, restart the broker.
+          description: Retention does not follow it. Correct the clock within an hour or, if it is right, wait.
 
       - alert: MillstreamQuarantine
         expr: millstream_quarantine_bytes > 0 or increase(millstream_quarantine_evictions_total{limit!="age"}[1h]) > 0
