@@ -1,4 +1,4 @@
-"""blackout [TEST...]: three combined nodes crash together, and two return first. A durable topic waits, and loses nothing.
+"""blackout [TEST...]: three combined nodes crash together, and two return first. A durable topic loses nothing.
 
 The simulation has the power failures (`blackouts`). These tests add real files that are damaged or replaced meanwhile.
 """
