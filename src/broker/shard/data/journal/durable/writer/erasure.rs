@@ -5,12 +5,14 @@
 //! A blank journal has no timer.
 
 use super::super::space::ALL_DUE;
-use super::{LOG_TARGET, RETRY_US, Writer, notify, report_failed_disk};
+use super::{RETRY_US, Writer, notify, report_failed_disk};
 use crate::mail::Outbox;
 use crate::shard::data::partitions::Partitions;
 use crate::shard_env::ShardEnv;
 use crate::types::Now;
 use std::io;
+
+const LOG_TARGET: &str = "millstream::shard::data::partitions::group_commit::writer::erasure";
 
 /// How often an erasure that waits for a checkpoint or a job is looked at, in microseconds.
 const POLL_US: u64 = 100_000;
