@@ -1,11 +1,11 @@
-//! Why remote segments lie before the log start offset, and how long their objects stay.
+//! Why remote segments lie before the log start offset, and whether their objects stay.
 //!
 //! The log start offset is a single number in a checkpoint, and replicas copy it from each other. So it deletes objects at
 //! once only with a second witness: the segment's own age, the topic's size limit, or a user's deletion. Any other segment
-//! before it is *condemned*. That stays for `millstream.remote.condemned.retention.ms`, and can be reclaimed meanwhile.
+//! before it is *condemned*. That stays until it has such a witness, and can be reclaimed meanwhile.
 //! The same holds for the *hidden part* of the segment in which the log starts: its records before that offset.
 //!
-//! A user's deletion and the start of that period are [`DeletionMark`]s in the store, where every later leader finds them.
+//! A user's deletion is a [`DeletionMark`] in the store, where every later leader finds it.
 
 use super::{History, RemoteSegments, expiry};
 use crate::log::{Log, RetentionRules};
@@ -37,8 +37,6 @@ pub(crate) struct Condemned {
     pub(crate) last: Offset,
     pub(crate) segments: u64,
     pub(crate) bytes: u64,
-    /// The earliest of their marks.
-    pub(crate) since: Option<Timestamp>,
     /// The log start offset after a reclaim. `None` if deleted or missing records separate them from the log.
     pub(crate) reclaimable_from: Option<Offset>,
 }
@@ -91,39 +89,9 @@ impl<'a> Grace<'a> {
             && self.deleted_end(segment) <= segment.end_offset
     }
 
-    /// Whether a segment has been condemned for so many milliseconds.
-    pub(crate) fn has_waited(self, segment: &SegmentMetadata, ms: i64) -> bool {
-        self.has_offset_waited(segment.end_offset, ms)
-    }
-
-    /// The same for the hidden part, if there is one.
-    pub(crate) fn has_hidden_part_waited(self, ms: i64) -> bool {
-        self.hidden_last()
-            .is_some_and(|last| self.has_offset_waited(last, ms))
-    }
-
     /// Whether any segment is condemned, finished or not.
     pub(crate) fn has_condemned(self) -> bool {
-        self.last_offsets().next().is_some()
-    }
-
-    /// Whether a condemned segment has no mark yet.
-    pub(crate) fn lacks_mark(self) -> bool {
-        self.last_offsets()
-            .any(|last| self.condemned_since(last).is_none())
-    }
-
-    /// The marks that would cut short the period of segments that are condemned later: the log has its records back, or
-    /// their segments are gone.
-    pub(crate) fn outdated_marks(self) -> Vec<DeletionMark> {
-        let first_end = self.last_offsets().min();
-        let is_outdated = |mark: &DeletionMark| match *mark {
-            DeletionMark::Condemned { end, .. } => {
-                end > self.log_start || first_end.is_none_or(|first_end| first_end >= end)
-            }
-            DeletionMark::Deleted { .. } => false,
-        };
-        self.marks.iter().copied().filter(is_outdated).collect()
+        self.hidden_part.is_some() || self.unexplained().next().is_some()
     }
 
     pub(crate) fn condemned(self) -> Option<Condemned> {
@@ -133,8 +101,10 @@ impl<'a> Grace<'a> {
             .hidden_part
             .map(|(it, first)| (it, first..self.log_start));
         let parts = Vec::from_iter(whole.chain(hidden));
-        let last_offsets = || parts.iter().map(|(_, offsets)| offsets.end.plus(-1));
-        let last = last_offsets().max()?;
+        let last = parts
+            .iter()
+            .map(|(_, offsets)| offsets.end.plus(-1))
+            .max()?;
         Some(Condemned {
             first: parts.iter().map(|(_, offsets)| offsets.start).min()?,
             last,
@@ -143,9 +113,6 @@ impl<'a> Grace<'a> {
                 .iter()
                 .map(|(it, offsets)| expiry::share_of(it, offsets))
                 .sum(),
-            since: last_offsets()
-                .filter_map(|it| self.condemned_since(it))
-                .min(),
             reclaimable_from: Some(self.lowest_start()).filter(|start| *start <= last),
         })
     }
@@ -198,16 +165,6 @@ impl<'a> Grace<'a> {
             .filter(move |it| self.is_condemned(it))
     }
 
-    /// The last offsets of the condemned segments and of the hidden part.
-    fn last_offsets(self) -> impl Iterator<Item = Offset> {
-        let whole = self.unexplained().map(|it| it.end_offset);
-        whole.chain(self.hidden_last())
-    }
-
-    fn hidden_last(self) -> Option<Offset> {
-        self.hidden_part.map(|_| self.log_start.plus(-1))
-    }
-
     fn is_too_old(self, segment: &SegmentMetadata) -> bool {
         self.rules
             .is_some_and(|rules| expiry::is_too_old(segment, &rules, self.now))
@@ -215,21 +172,6 @@ impl<'a> Grace<'a> {
 
     fn deleted_end(self, segment: &SegmentMetadata) -> Offset {
         DeletionMark::deleted_end(self.marks, segment.leader_epochs.iter().copied())
-    }
-
-    fn has_offset_waited(self, offset: Offset, ms: i64) -> bool {
-        let since = self.condemned_since(offset);
-        since.is_some_and(|since| self.now.0.saturating_sub(since.0) >= ms)
-    }
-
-    fn condemned_since(self, offset: Offset) -> Option<Timestamp> {
-        let times = self.marks.iter().filter_map(|mark| match *mark {
-            DeletionMark::Condemned { end, at } => {
-                (offset < end && end <= self.log_start).then_some(at)
-            }
-            DeletionMark::Deleted { .. } => None,
-        });
-        times.min()
     }
 }
 
@@ -287,23 +229,6 @@ mod tests {
         assert_eq!(condemned(&[deleted(3, 1)], -1, -1), Some((2, Some(3))));
         let before_their_epoch = deleted(6, 0);
         assert_eq!(condemned(&[before_their_epoch], -1, -1), Some((0, Some(0))));
-    }
-
-    #[test]
-    fn mark_of_an_earlier_condemnation_does_not_shorten_a_later_one() {
-        let mut log = log_of(4, &[0; 5]);
-        log.advance_log_start(Offset(2)).unwrap();
-        let remote = remote_of(&[(CopyFinished, 0, &[0, 0]), (CopyFinished, 2, &[0, 0])]);
-        let first = remote.iter().next().unwrap();
-        for (end, is_valid) in [(1, false), (2, true), (4, false)] {
-            let (end, at) = (Offset(end), Timestamp(NOW.0 - 100));
-            let marks = [DeletionMark::Condemned { end, at }];
-            let grace = Grace::new((&log, &*remote), &marks, None, NOW);
-            assert_eq!(grace.has_waited(first, 100), is_valid);
-            assert!(!grace.has_waited(first, 101));
-            assert_eq!(grace.lacks_mark(), !is_valid);
-            assert_eq!(grace.outdated_marks().is_empty(), is_valid);
-        }
     }
 
     #[test]

@@ -7,10 +7,9 @@ use super::show::tiered_topics;
 use crate::client::{At, Client, Connect, Deadline, To, TopicState, accepted, group_by, resource};
 use crate::failure::Failure;
 use crate::output::{Out, Table, size};
-use crate::time;
 use clap::Args;
 use millstream::sorted::{SortedMap, SortedSet};
-use millstream::types::{NodeId, Timestamp};
+use millstream::types::NodeId;
 use millstream_client::internal::{
     ArchiveIssue, ArchiveIssueKind, ConfigChange, OffsetRange, RECLAIM_ENABLE, Visibility,
 };
@@ -152,9 +151,6 @@ pub(super) fn table(condemned: &[ArchiveIssue]) -> Table {
         .column(">SEGMENTS", |issue| issue.segments)
         .column(">BYTES", |issue| size(issue.bytes))
         .optional(">RECLAIM FROM", |issue| issue.reclaimable_from)
-        .optional("DELETED AT", |issue| {
-            issue.deleted_at_ms.map(|ms| time::format(Timestamp(ms)))
-        })
         .build()
 }
 
@@ -167,6 +163,5 @@ pub(super) fn document(issue: &ArchiveIssue) -> Value {
         "segments": issue.segments,
         "bytes": issue.bytes,
         "reclaimable_from": issue.reclaimable_from,
-        "deleted_at_ms": issue.deleted_at_ms,
     })
 }

@@ -22,8 +22,6 @@ pub struct ArchiveIssue {
     pub segments: u64,
     /// Their size.
     pub bytes: u64,
-    /// When the first of them is deleted, once that is known.
-    pub deleted_at_ms: Option<i64>,
     /// The log start offset after a reclaim, if one is possible.
     pub reclaimable_from: Option<i64>,
 }

@@ -1,20 +1,20 @@
-//! Tiered partitions that wait for the store, lack remote segments, or are about to lose some.
+//! Tiered partitions that wait for the store, lack remote segments, or hide some.
 
 use super::Kind;
 use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::text::{count, duration, size};
+use crate::text::{count, size};
 use millstream_client::internal::{ArchiveIssue, ArchiveIssueKind};
 
 pub(super) fn archives(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().flat_map(|(&node, broker)| {
         let issues = broker.health.remote.archives.iter();
-        issues.map(move |issue| finding(seen, node, issue))
+        issues.map(move |issue| finding(node, issue))
     });
     findings.collect()
 }
 
-fn finding(seen: &Observation, node: i32, issue: &ArchiveIssue) -> Finding {
+fn finding(node: i32, issue: &ArchiveIssue) -> Finding {
     let kind = match issue.kind {
         ArchiveIssueKind::Waiting => Kind::AwaitedRemoteStorage,
         ArchiveIssueKind::Condemned | ArchiveIssueKind::Hidden => Kind::CondemnedRemoteSegments,
@@ -22,12 +22,11 @@ fn finding(seen: &Observation, node: i32, issue: &ArchiveIssue) -> Finding {
             Kind::MissingRemoteSegments
         }
     };
-    let deletion = issue.deleted_at_ms.map(|at_ms| {
+    let kept = (issue.segments > 0).then(|| {
         format!(
-            "the deletion of {} with {} begins in {}",
+            "the store keeps {} with {}",
             count(issue.segments, "segment"),
-            size(issue.bytes as f64),
-            duration(at_ms.saturating_sub(seen.now_ms).max(0) as f64 / 1e3)
+            size(issue.bytes as f64)
         )
     });
     Finding::new(
@@ -36,6 +35,6 @@ fn finding(seen: &Observation, node: i32, issue: &ArchiveIssue) -> Finding {
         format!("On broker {node}, {issue}."),
     )
     .critical_if(issue.reclaimable_from.is_some())
-    .evidence(issue.cause.iter().cloned().chain(deletion))
+    .evidence(issue.cause.iter().cloned().chain(kept))
     .fix(issue.remedy(), &[])
 }

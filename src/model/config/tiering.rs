@@ -73,7 +73,6 @@ pub struct TieringSettings {
     pub index_cache_ttl_ms: i64,
     pub custom_metadata_bytes_max: usize,
     pub follows_last_tiered_offset: bool,
-    pub condemned_retention_ms: i64,
 }
 
 /// The settings of a topic that is tiered, or whose remote segments are to be deleted because it no longer is.
@@ -303,7 +302,6 @@ impl BrokerConfig {
             index_cache_bytes: self.number("remote.log.index.file.cache.total.size.bytes"),
             index_cache_ttl_ms: self.number("remote.log.index.file.cache.ttl.ms"),
             custom_metadata_bytes_max: self.number("remote.log.metadata.custom.metadata.max.bytes"),
-            condemned_retention_ms: self.number("millstream.remote.condemned.retention.ms"),
             follows_last_tiered_offset: self.value("follower.fetch.last.tiered.offset.enable")
                 == Some("true"),
         }

@@ -22,7 +22,7 @@ pub enum DeletionMark {
         /// The leader epoch of the request. After an unclean election, later epochs may reuse the offsets.
         epoch: LeaderEpoch,
     },
-    /// The log start offset has passed them for no known reason.
+    /// The log start offset has passed them for no known reason. Only releases up to 0.1.6 write this mark.
     Condemned {
         /// The log start offset.
         end: Offset,

@@ -12,7 +12,6 @@ use serde_json::Value;
 use std::process::Command;
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
-const NO_GRACE: &str = "millstream.remote.condemned.retention.ms=0";
 
 /// Topic `t` with the offsets 0 to 5, of which only the last is local.
 fn archived(broker: &Broker) -> Topic {
@@ -30,14 +29,13 @@ fn next_offset(broker: &Broker) -> i64 {
     last["offset"].as_i64().unwrap()
 }
 
-/// Waits until `tiers` lists condemned segments with the end of their period.
+/// Waits until `tiers` lists condemned segments.
 fn await_condemned(broker: &Broker) -> Value {
     let first = || {
         let mut shown: Value = serde_json::from_str(&run(broker, "tiers --json").out).ok()?;
         Some(shown["condemned"].get_mut(0)?.take())
     };
-    let is_dated = |it: &Value| it["deleted_at_ms"].is_i64();
-    until(first, |it| it.as_ref().is_some_and(is_dated)).unwrap()
+    until(first, Option::is_some).unwrap()
 }
 
 /// As a flipped bit does, in a log directory of a release that has no second record of the start.
@@ -570,7 +568,7 @@ fn recovered_topic_stays_tiered_if_the_store_has_records_that_it_lacks() {
 }
 
 #[test]
-fn records_before_a_start_within_a_segment_can_be_reclaimed_until_their_period_ends() {
+fn records_before_a_start_within_a_segment_can_be_reclaimed_until_a_user_deletes_them() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
@@ -590,7 +588,9 @@ fn records_before_a_start_within_a_segment_can_be_reclaimed_until_their_period_e
 
     broker.stop();
     falsify_log_start(&directory.data(), 2);
-    let broker = remote.broker(&directory, &[NO_GRACE]);
+    let broker = remote.broker(&directory, &[]);
+    await_condemned(&broker);
+    assert_eq!(delete(&mut broker.client(), &topic, 2).0, ErrorCode::NONE);
     let marks = remote.partition(&topic).with_extension("marks");
     let ends = || [".deleted", ".condemned"].map(|kind| offsets(&marks, kind));
     until(ends, |ends| *ends == [vec![2], vec![]]);
@@ -619,7 +619,7 @@ fn deletion_during_an_outage_gets_its_mark_after_a_crash_and_an_election() {
 }
 
 #[test]
-fn condemned_segments_stay_across_restarts_until_their_period_ends() {
+fn condemned_segments_stay_across_restarts_until_retention_passes_them() {
     let (remote, directory) = (Remote::new(), Directory::new());
     let broker = remote.broker(&directory, &[]);
     let topic = archived(&broker);
@@ -628,19 +628,27 @@ fn condemned_segments_stay_across_restarts_until_their_period_ends() {
     let broker = remote.broker(&directory, &[]);
     let condemned = await_condemned(&broker);
     assert_eq!([&condemned["first"], &condemned["last"]], [0, 3]);
-    assert!(condemned["deleted_at_ms"].as_i64().unwrap() > now_ms() + 23 * HOUR);
     let remedy = "millstream tiers reclaim -t t --execute";
     assert!(run(&broker, "doctor -i 1").out.contains(remedy));
     broker.kill();
+    // With this mark, Millstream 0.1.6 deletes them at once.
+    let marks = remote.partition(&topic).with_extension("marks");
+    fs::create_dir_all(&marks).unwrap();
+    fs::write(marks.join(format!("{:020}-1.condemned", 4)), "").unwrap();
     let broker = remote.broker(&directory, &[]);
+    until(|| offsets(&marks, ".condemned"), Vec::is_empty);
     assert_eq!(await_condemned(&broker), condemned);
     assert_eq!(remote.segments(&topic), [0, 1, 2, 3, 4]);
 
     assert_eq!(delete(&mut broker.client(), &topic, 1).0, ErrorCode::NONE);
     remote.await_segments(&topic, 1..5);
+    run(&broker, "configs alter topic t --set retention.ms=1").ok();
     broker.kill();
-    let _broker = remote.broker(&directory, &[NO_GRACE]);
-    remote.await_segments(&topic, [4]);
+    let _broker = remote.broker(&directory, &[]);
+    until(
+        || remote.segments(&topic),
+        |left| left.iter().all(|it| *it >= 4),
+    );
 }
 
 #[test]
@@ -667,7 +675,6 @@ fn reclaim_gives_all_replicas_the_condemned_segments_back() {
     three.run("tiers reclaim --execute", "").ok();
     read_all(&mut three.client(2), &topic, 2..6);
     let marks = remote.partition(&topic).with_extension("marks");
-    until(|| offsets(&marks, ".condemned"), Vec::is_empty);
 
     three.move_to(&topic, &[3]);
     three.wait_for_leader(&topic, 3);

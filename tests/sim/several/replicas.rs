@@ -135,9 +135,13 @@ impl Replicas {
                 log.topic, log.partition, log.segments
             ));
         }
-        tiered
-            .filter(|(_, log)| log.is_led)
-            .find_map(|(_, log)| self.archive()?.backlog(log))
+        tiered.filter(|(_, log)| log.is_led).find_map(|(_, log)| {
+            let topic = millstream::metadata::Resource::topic(&log.topic);
+            let retention = self.image.config_value(&topic, "retention.ms");
+            let retention_ms = retention.and_then(|it| it.parse::<i64>().ok());
+            let expire = retention_ms.is_some_and(|ms| (0..=10_000).contains(&ms));
+            self.archive()?.backlog(log, expire)
+        })
     }
 
     /// Checks where all logs end: what is committed stays so, and is on every replica in the ISR or the ELR.

@@ -88,8 +88,6 @@ pub(super) const TABLE: &[Property] = &[
     // -- tiered storage
     long("millstream.remote.cache.bytes").default("1073741824").at_least(1_048_576)
         .doc("Millstream: the disk space for records that are read from tiered storage, divided among the shards."),
-    long("millstream.remote.condemned.retention.ms").default("86400000").at_least(0)
-        .doc("Millstream: how long remote segments stay that the log start offset has passed for no known reason."),
     int("remote.fetch.max.wait.ms").default("500").at_least(1).cluster_wide()
         .doc("How long a fetch waits for tiered records."),
     long("remote.list.offsets.request.timeout.ms").default("30000").at_least(1).cluster_wide()

@@ -1040,7 +1040,6 @@ fn a_broker_is_described_as_kafka_describes_it_but_for_our_defaults() {
             "millstream.quarantine.retention.bytes",
             "millstream.quarantine.retention.ms",
             "millstream.remote.cache.bytes",
-            "millstream.remote.condemned.retention.ms",
             "millstream.replica.connection.sharing.ms",
             "millstream.replica.linger.contention.percent",
             "millstream.replica.linger.us",

@@ -105,8 +105,9 @@ impl Archive {
         bytes
     }
 
-    /// Work that a leader still has to do for its partition, in words.
-    pub fn backlog(&self, log: &LogReport) -> Option<String> {
+    /// Work that a leader still has to do for its partition, in words. If its records do not `expire` within the run, only a
+    /// user's deletion removes those below the log start.
+    pub fn backlog(&self, log: &LogReport, expire: bool) -> Option<String> {
         let mut finished = BTreeSet::new();
         let name = format!("{}-{}", log.topic, log.partition);
         for segment in self.segments.values() {
@@ -117,7 +118,9 @@ impl Archive {
                 SegmentState::DeleteStarted => {
                     return Some(format!("{} is not deleted", segment.name()));
                 }
-                _ if segment.end_offset < log.log_start => {
+                _ if segment.end_offset < log.log_start
+                    && (expire || self.is_marked(log, segment)) =>
+                {
                     return Some(format!(
                         "{} is below the start of {name}, {}",
                         segment.name(),
@@ -141,6 +144,19 @@ impl Archive {
             .filter(|key| key.starts_with(&prefix))
             .find(|key| !is_known(key))?;
         Some(format!("{orphan} is an orphan"))
+    }
+
+    /// Whether the bucket has the mark of a deletion of all the segment's records.
+    fn is_marked(&self, log: &LogReport, segment: &SegmentMetadata) -> bool {
+        let folder = format!("{}-{}/{}.marks/", log.topic, log.topic_id, log.partition);
+        let mut marks = self.keys.iter().filter_map(|key| {
+            let numbers = key.strip_prefix(&folder)?.strip_suffix(".deleted")?;
+            let (end, epoch) = numbers.split_once('-')?;
+            Some((end.parse::<i64>().ok()?, epoch.parse::<i32>().ok()?))
+        });
+        marks.any(|(end, epoch)| {
+            segment.end_offset.0 < end && segment.leader_epochs.iter().all(|it| it.0.0 <= epoch)
+        })
     }
 }
 

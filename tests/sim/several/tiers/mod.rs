@@ -8,8 +8,8 @@
 //!
 //! - A finished segment has valid batches, with the offsets and leader epochs that its metadata says.
 //! - Retention deletes no record before `retention.ms` has passed.
-//! - After the faults, all closed segments are uploaded and leave the disks, and the bucket keeps no orphan and nothing below
-//!   a log start.
+//! - After the faults, all closed segments are uploaded and leave the disks, and the bucket keeps no orphan. It keeps
+//!   nothing below a log start that retention passes or that a user's deletion has marked.
 //!
 //! `transactions` plays its own plans on a tiered topic too.
 //!
@@ -114,7 +114,6 @@ impl Plan {
                 "remote.log.manager.task.interval.ms",
                 random.between(200, 600).to_string(),
             ),
-            ("millstream.remote.condemned.retention.ms", "2000".into()),
             ("remote.log.manager.task.retry.backoff.ms", "100".into()),
             (
                 "remote.log.manager.task.retry.backoff.max.ms",

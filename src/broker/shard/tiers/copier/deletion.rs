@@ -5,7 +5,6 @@
 //! late puts have completed, and is then deleted once more.
 
 use super::{Copier, Failures, RETRY_US, in_state};
-use crate::config::TopicTiering;
 use crate::job::jobs;
 use crate::log::RetentionRules;
 use crate::mail::Outbox;
@@ -62,7 +61,7 @@ impl Copier {
         partitions: &mut Partitions,
         now: Now,
         slot: PartitionSlot,
-        (remote, tiering): (&RemoteSegments, TopicTiering),
+        remote: &RemoteSegments,
         out: &mut Outbox,
     ) {
         let (settings, now_us) = (self.settings(), now.monotonic_us);
@@ -86,11 +85,8 @@ impl Copier {
             deletions.awaiting_late_puts.clear();
         }
         let grace = task.marks.grace(partition, remote, env, now);
-        let may_end_grace = task.marks.are_listed_in(partition.epoch) && !tiering.is_reclaiming;
-        let obsolete = expiry.obsolete(log, remote).filter(|segment| {
-            !grace.is_condemned(segment)
-                || may_end_grace && grace.has_waited(segment, settings.condemned_retention_ms)
-        });
+        let obsolete = expiry.obsolete(log, remote);
+        let obsolete = obsolete.filter(|segment| !grace.is_condemned(segment));
         // An abandoned upload may be the last copy of records that have been damaged since.
         let obsolete = obsolete.filter(|segment| {
             let mut damaged = partition.store.integrity().corruptions();

@@ -3,7 +3,7 @@
 //! A leader lists the marks once in each leader epoch, and in each task interval while segments are condemned. A partition
 //! has at most one job on them in flight.
 
-use super::{Copier, Failures, deletion};
+use super::{Copier, Failures};
 use crate::job::jobs;
 use crate::log::AgreedStart;
 use crate::mail::{ControlMessage, Outbox};
@@ -13,7 +13,7 @@ use crate::shard::upkeep::applied_retention_rules;
 use crate::shard_env::ShardEnv;
 use crate::tiers::grace::{self, Condemned, Grace};
 use crate::tiers::{RemoteSegments, copy};
-use crate::types::{LeaderEpoch, Now, Offset, PartitionId, Timestamp};
+use crate::types::{LeaderEpoch, Now, Offset, PartitionId};
 use millstream_remote::{DeletionMark, RemoteStorage, Result};
 use std::sync::Arc;
 
@@ -141,8 +141,7 @@ impl Copier {
         self.update_marks(partitions, now, slot, (Some(mark), Vec::new()), out);
     }
 
-    /// A leader starts the period of condemned records, and ends that of others. Where the period of a segment's first
-    /// part has passed, a mark deletes that part, since the objects stay.
+    /// A leader reports the condemned records, and removes the marks by which earlier releases delete them after a day.
     pub(super) fn review_condemned(
         &mut self,
         partitions: &mut Partitions,
@@ -151,31 +150,14 @@ impl Copier {
         is_round: bool,
         out: &mut Outbox,
     ) {
-        let retention_ms = self.settings().condemned_retention_ms;
         let (partition, env) = partitions.slot_with_env(slot);
         let (id, marks) = (partition.id, &mut self.task(partition.id).marks);
         let (grace, is_listed) = (
             marks.grace(partition, remote, env, now),
             marks.are_listed_in(partition.epoch),
         );
-        let added = (is_listed && grace.lacks_mark()).then(|| DeletionMark::Condemned {
-            end: partition.store.log().log_start(),
-            at: Timestamp(now.wall.0.saturating_add(env.clock.behind_ms(now))),
-        });
-        let log_start = partition.store.log().log_start();
-        let is_final = is_listed
-            && grace.has_hidden_part_waited(retention_ms)
-            && partition
-                .tiering
-                .as_ref()
-                .is_some_and(|it| !it.is_reclaiming)
-            && deletion::deleted_end(partition) >= log_start;
-        let deleted = DeletionMark::Deleted {
-            end: log_start,
-            epoch: partition.epoch,
-        };
-        let added = added.or((is_final && !marks.known.contains(&deleted)).then_some(deleted));
-        let removed = grace.outdated_marks();
+        let is_timer = |mark: &DeletionMark| matches!(mark, DeletionMark::Condemned { .. });
+        let removed = Vec::from_iter(marks.known.iter().copied().filter(is_timer));
         // An earlier leader's mark of a deletion may arrive late.
         let wants_listing = !is_listed || is_round && grace.has_condemned();
         let condemned = grace.condemned().filter(|_| is_listed);
@@ -184,15 +166,13 @@ impl Copier {
         {
             warn!(
                 "the log start offset of {}-{} has passed the remote offsets {first} to {last}, although neither retention \
-                 nor a user is known to have deleted them; `millstream tiers` shows how long their objects stay",
+                 nor a user is known to have deleted them; their objects stay, see `millstream tiers`",
                 partition.topic, id.index
             );
         }
         marks.condemned = condemned;
-        if !removed.is_empty() {
+        if wants_listing || !removed.is_empty() {
             self.update_marks(partitions, now, slot, (None, removed), out);
-        } else if added.is_some() || wants_listing {
-            self.update_marks(partitions, now, slot, (added, Vec::new()), out);
         } else if marks.unwritten.is_none() {
             marks.failures = Failures::default();
         }

@@ -379,7 +379,7 @@ impl Copier {
             return;
         }
         self.review_condemned(partitions, now, subject, is_round, out);
-        self.review_deletions(partitions, now, slot, (&*remote, tiering), out);
+        self.review_deletions(partitions, now, slot, &remote, out);
         if !tiering.is_enabled || tiering.is_copy_disabled {
             self.task(id).uploads.failures = Failures::default();
         } else if self.task(id).survey.was_attempted_in(epoch) {

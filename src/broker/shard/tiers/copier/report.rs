@@ -109,12 +109,10 @@ impl Copier {
             });
         }
         if let Some(condemned) = &task.marks.condemned {
-            let retention_ms = self.settings().condemned_retention_ms;
             issues.push(ArchiveIssue {
                 cause: (!partition.is_tiered()).then(|| TIERING_IS_OFF.to_owned()),
                 segments: condemned.segments,
                 bytes: condemned.bytes,
-                deleted_at_ms: condemned.since.map(|it| it.0.saturating_add(retention_ms)),
                 reclaimable_from: condemned.reclaimable_from.map(|it| it.0),
                 ..issue(ArchiveIssueKind::Condemned, condemned.first, condemned.last)
             });
