@@ -5,6 +5,7 @@
 //! `*.deleted` files, and a broker that knows no journal uses the directory unless it is fenced.
 //! `SIM_JOURNALS` sets the number of seeds.
 
+mod erasure;
 mod overlap;
 mod page_sizes;
 mod rearranged;
