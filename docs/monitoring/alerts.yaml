@@ -143,7 +143,7 @@ groups:
           severity: critical
         annotations:
           summary: "Remote records of {{ $labels.topic }} are hidden, and no known deletion explains that"
-          description: By default they are deleted after a day. `millstream tiers` lists them, and `millstream tiers reclaim` takes them back.
+          description: They stay until retention passes them. `millstream tiers` lists them, and `millstream tiers reclaim` takes them back.
 
       - alert: MillstreamMirrorStopped
         expr: sum without (instance, shard) (millstream_mirror_stopped_partitions) > 0

@@ -214,8 +214,7 @@ fn remote_segments_are_condemned_if_a_replica_is_reassigned_before_it_has_answer
         let mut shown: Value = serde_json::from_str(&three.run("tiers --json", "").out).ok()?;
         Some(shown["condemned"].get_mut(0)?.take())
     };
-    let is_dated = |it: &Value| it["deleted_at_ms"].is_i64();
-    let condemned = until(condemned, |it| it.as_ref().is_some_and(is_dated)).unwrap();
+    let condemned = until(condemned, Option::is_some).unwrap();
     assert_eq!(condemned["reclaimable_from"], 0);
     assert_eq!(remote_segments(&store.data()), 3);
     let shown = three.run("tiers", "").ok();
