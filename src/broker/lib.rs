@@ -18,7 +18,7 @@
 //! | Shared | How | Where |
 //! |---|---|---|
 //! | The metadata image | Immutable, behind an `Arc` | [`metadata::Image`] |
-//! | Memory budgets, quota ledgers, utilization, faulty producers | No shard waits for another | `server/shared.rs` |
+//! | Memory budgets, quota ledgers, utilization | No shard waits for another | `server/shared.rs` |
 //! | Each log directory's durable journal | A mutex, held while a commit is copied | `shard/data/journal/durable/writer.rs` |
 //! | The journals' ledger of streams | A mutex | `store/journal/ledger.rs` |
 //! | Share sessions, and the throttles of mirrors | A mutex, held for a lookup | `server/shared.rs` |
@@ -146,11 +146,10 @@
 //! package `millstream-auth`. Credentials and ACLs are part of the image. The table in `api/table.rs` names the rights
 //! of each API, and [`security`] decides.
 //!
-//! # The released API
+//! # The exported items
 //!
-//! The package `millstream` exports a fixed list of items, which never grow. Where the engine needed more it has private
-//! successors, and `compat` converts at the public entry points. New items are `pub(crate)`, or `#[doc(hidden)]`
-//! where another package of the workspace needs them.
+//! Any release may change them. `compat` converts between some exported types and the engine's own. New items are
+//! `pub(crate)` unless another package of the workspace needs them.
 //!
 //! # Words of its own
 //!
@@ -233,7 +232,6 @@ pub mod internal {
     pub use crate::log::tier::is_snapshot;
     pub use crate::server::check::check_start;
     pub use crate::server::format::{check_storage, format_storage};
-    pub use crate::server::http::password::check_metrics_password;
     pub use crate::server::mirrors::StartMirrors;
     pub use crate::server::restart_trial::set_config_source;
     pub use crate::server::round::{Batch, Command, Host, Round};
