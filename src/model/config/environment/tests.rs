@@ -422,9 +422,15 @@ fn the_data_directory_is_the_one_with_data_or_else_on_a_volume() {
             .refusal()
             .contains("KAFKA_LOG_DIRS")
     );
-    assert_eq!(dirs(&volume().with("KAFKA_LOG_DIRS", "/a")), "/a");
-    assert_eq!(dirs(&image().with("KAFKA_LOG_DIR", "/a")), "/a");
-    let mut chosen = volume();
+    assert_eq!(
+        dirs(&volume().mounting("/a").with("KAFKA_LOG_DIRS", "/a")),
+        "/a"
+    );
+    assert_eq!(
+        dirs(&image().mounting("/a").with("KAFKA_LOG_DIR", "/a")),
+        "/a"
+    );
+    let mut chosen = volume().mounting("/srv");
     chosen.file = "log.dirs=/srv/kafka";
     assert_eq!(dirs(&chosen), "/srv/kafka");
 }
@@ -445,7 +451,10 @@ fn data_stays_on_a_volume_where_apache_kafka_has_one() {
     assert_eq!(used.value("log.dirs"), "/var/lib/kafka/data");
     assert!(used.logs("WARN /var/lib/kafka/data is not on a volume"));
     let several = image("KAFKA_LOG_DIRS=/var/lib/kafka/data/a,/b");
-    assert_eq!(several.value("log.dirs"), "/var/lib/millstream/a,/var/lib/millstream/.root/b");
+    assert_eq!(
+        several.value("log.dirs"),
+        "/var/lib/millstream/a,/var/lib/millstream/.root/b"
+    );
     assert!(!several.logs("WARN"));
     let earlier = || declared().holding("/var/lib/millstream/meta.properties", "");
     assert_eq!(earlier().value("log.dirs"), "/var/lib/millstream");
