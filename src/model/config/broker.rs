@@ -459,10 +459,10 @@ fn node_id(settings: &Settings) -> Result<NodeId, ConfigError> {
     }
 }
 
-/// Kafka reports either name of the id as set when the other is.
+/// Kafka reports either name of the id as set when the other is. `broker.id=-1` is the default, and names no id.
 fn both_ids(mut set: SortedMap<String, String>) -> SortedMap<String, String> {
     for (one, other) in [("node.id", "broker.id"), ("broker.id", "node.id")] {
-        if let Some(id) = set.get(one).cloned() {
+        if let Some(id) = set.get(one).filter(|id| *id != "-1").cloned() {
             set.entry(other.into()).or_insert(id);
         }
     }

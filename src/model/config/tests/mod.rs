@@ -857,13 +857,16 @@ fn a_property_that_is_set_to_its_default_behaves_as_if_it_were_unset() {
     ];
     for text in files {
         let unset = behaviour(text);
-        for property in PROPERTIES.iter().filter(|it| it.scope == Scope::Broker) {
-            if let Some(default) = property.shown_default() {
-                // A later line replaces an earlier one.
-                let set = behaviour(&format!("{}={default}\n{text}", property.name));
-                assert!(set == unset, "{} beside {text:?}", property.name);
-            }
-        }
+        // A later line replaces an earlier one.
+        let differs = |it: &&Property| {
+            let with = |default| behaviour(&format!("{}={default}\n{text}", it.name));
+            it.scope == Scope::Broker
+                && it
+                    .shown_default()
+                    .is_some_and(|default| with(default) != unset)
+        };
+        let differing = Vec::from_iter(PROPERTIES.iter().filter(differs).map(|it| it.name));
+        assert!(differing.is_empty(), "{differing:?} beside {text:?}");
     }
 }
 
