@@ -94,9 +94,6 @@ impl Topics {
         for topics in absent.chunks(TOPICS_PER_REQUEST) {
             self.create(link, topics, report)?;
         }
-        if !self.kept.is_empty() {
-            link.store(&link.ledger.record_history())?;
-        }
         if is_due {
             report
                 .problems

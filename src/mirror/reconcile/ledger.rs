@@ -13,8 +13,6 @@ pub type Changes = Vec<(String, Option<String>)>;
 
 /// The mirror began as a failback. `mirror resume` of Millstream 0.1.4 removes that from the definition.
 const FAILBACK: &str = "failback";
-/// A failback has found that the source keeps less than this cluster, so the source's log starts say nothing of deletions.
-const KEEPS_HISTORY: &str = "keeps.history";
 /// A cutover was abandoned, and may have opened some topics.
 const REOPENED: &str = "reopened";
 /// A failback has replaced this cluster's earlier offsets in the topics whose `since.ms` is at most this.
@@ -65,17 +63,6 @@ impl Ledger {
     pub fn is_failback(&self, definition: &MirrorDefinition) -> bool {
         definition.failback
             || self.entries.contains_key(FAILBACK) && !Bug::ReopenDropsFailback.is_planted()
-    }
-
-    /// Whether the topics may have records that only the source's shorter retention has deleted there.
-    pub fn keeps_history(&self) -> bool {
-        self.entries.contains_key(KEEPS_HISTORY)
-    }
-
-    /// What has to be stored once a failback has kept a setting.
-    pub fn record_history(&self) -> Changes {
-        let entry = || (key(&self.mirror, KEEPS_HISTORY), Some("true".into()));
-        Vec::from_iter((!self.keeps_history()).then(entry))
     }
 
     /// What has to be stored before a topic is adopted.

@@ -36,7 +36,8 @@ pub fn is_creatable(definition: &MirrorDefinition, source: Option<&Described>) -
 }
 
 /// Whether a topic with the settings `own` deletes the records before the source's log start. Nobody can tell DeleteRecords
-/// from retention there, so a topic that is to keep more than its source does not.
+/// from retention there, so a topic that is to keep more than its source does not. Nor does a failback, whose source may
+/// never have had this cluster's older records.
 pub fn follows_log_start(
     definition: &MirrorDefinition,
     ledger: &Ledger,
@@ -54,7 +55,7 @@ pub fn follows_log_start(
     let deletes = own
         .get("cleanup.policy")
         .is_some_and(|it| it.contains("delete"));
-    deletes && !ledger.keeps_history() && DELETING.iter().all(follows)
+    deletes && !ledger.is_failback(definition) && DELETING.iter().all(follows)
 }
 
 /// The source's settings under the mirror's own. Compacted topics cannot be tiered.

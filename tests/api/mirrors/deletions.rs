@@ -42,25 +42,13 @@ fn copy_with_a_retention_of_its_own_keeps_what_the_source_deletes() {
 }
 
 #[test]
-fn failback_follows_the_log_start_unless_the_new_site_has_kept_less() {
-    for (retention_ms, start) in [(604_800_000, 1), (4_560_000, 0)] {
-        let (first, second) = mirrored(&["a", "b"]);
-        second.run("mirror failover site").ok();
-        let retain = |ms: i64| {
-            second
-                .run(&format!("configs alter topic t --set retention.ms={ms}"))
-                .ok()
-        };
-        retain(retention_ms);
-        delete(&mut second.client(), &second.topic("t"), 1);
-        first.mirror(&second, "--topics t --failback");
-        if start == 0 {
-            first.await_remark("retention.ms of t does not follow");
-            retain(604_800_000);
-        }
-        first.run("mirror promote site --wait 30s").ok();
-        assert_eq!(first.log_start(), start);
-    }
+fn failback_keeps_the_history_that_the_new_site_lacks() {
+    let (first, second) = mirrored(&["a", "b"]);
+    delete(&mut second.client(), &second.topic("t"), 1);
+    second.run("mirror failover site").ok();
+    first.mirror(&second, "--topics t --failback");
+    first.run("mirror promote site --wait 30s").ok();
+    assert_eq!(values(first.log("t", 0, 0)), ["a", "b"]);
 }
 
 #[test]
