@@ -138,8 +138,6 @@ pub mod bug {
         TrimmedToStaleLength,
         /// An election by logs takes the first replica that has reported.
         LogsNotCompared,
-        /// A replica claims that it has acknowledged only synced records, whatever its `flush.messages`.
-        UnsyncedReplicaElected,
         /// The controller ignores a replica's request to step aside.
         SickReplicaStays,
         /// A new log gets its directory while a hanging disk delays the removal of the old one.

@@ -708,11 +708,7 @@ impl State {
             let file = FileNode {
                 written: content.clone(),
                 durable: content.clone(),
-                // This disk has no change times, and the broker judges this file by the later of both.
-                modified_ms: match name.as_str() {
-                    "millstream.synced" => self.wall_ms,
-                    _ => *modified_ms,
-                },
+                modified_ms: *modified_ms,
                 ..FileNode::default()
             };
             entries.insert(name.clone(), self.add_inode(Inode::File(file)));

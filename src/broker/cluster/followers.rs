@@ -756,7 +756,7 @@ impl Followers {
 }
 
 fn cut(shard: &mut Shard, id: PartitionId, cut: Cut, context: &mut PeerContext<'_>) {
-    let result = shard.replicator().truncate_to_leader(id, cut, context.out);
+    let result = shard.replicator().truncate_log(id, cut, context.out);
     warn_of_failed_truncation(shard, id, cut.at(), result);
 }
 

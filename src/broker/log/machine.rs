@@ -156,8 +156,6 @@ pub struct Log {
     pub(super) keeps_tombstones: bool,
     /// When this replica last noted that it had all committed records, and its high watermark then.
     pub(crate) caught_up: Option<(Timestamp, Offset)>,
-    /// The process that `millstream.synced` names, until a store takes the log.
-    pub(crate) synced_marker: Option<crate::types::Uuid>,
     /// The disk was too full for the derived files when the log was loaded.
     lacks_derived_files: bool,
     /// Loading it may have added an entry to the quarantine.
@@ -327,7 +325,6 @@ impl Log {
             last_read: 0,
             keeps_tombstones: false,
             caught_up: None,
-            synced_marker: None,
             lacks_derived_files: false,
             has_quarantined: false,
             pending_skip: PendingSkip::None,

@@ -92,9 +92,7 @@ pub(crate) use producers::{DeferredSnapshot, ExpiryCursor};
 #[cfg(test)]
 use recovery::load_replica;
 pub use recovery::{Cut, Files, LoadError, Loaded, Rebuilt, SegmentFiles, load};
-pub(crate) use recovery::{
-    LostSnapshot, OnCorruption, find_flipped_bit, is_torn_write, last_entry, load_in_tier,
-};
+pub(crate) use recovery::{LostSnapshot, OnCorruption, find_flipped_bit, last_entry, load_in_tier};
 pub use retention::{AgeClock, RetentionRules};
 pub(crate) use salvage::{Continuation, TailCursor, has_intact_batch};
 pub(crate) use scan::Walk;

@@ -13,7 +13,7 @@ mod start;
 mod trusted;
 mod undecided;
 
-pub(crate) use corrupt::{OnCorruption, is_torn_write};
+pub(crate) use corrupt::OnCorruption;
 pub(crate) use flipped_bit::find_flipped_bit;
 pub(crate) use snapshots::LostSnapshot;
 

@@ -40,8 +40,6 @@ pub(super) enum Background {
     AbortChecksums,
     /// The time at which the replica was caught up is written.
     CaughtUp,
-    WritingSyncedMarker,
-    RemovingSyncedMarker,
     /// Files of segments that are out of the log get their new names.
     Deleting {
         /// How many segments.
@@ -58,15 +56,6 @@ pub(super) enum Background {
         /// None may follow until the next start.
         bars: bool,
     },
-}
-
-impl Background {
-    pub(super) fn is_synced_marker(&self) -> bool {
-        matches!(
-            self,
-            Background::WritingSyncedMarker | Background::RemovingSyncedMarker
-        )
-    }
 }
 
 pub(super) struct InFlight {

@@ -12,7 +12,7 @@ use super::full_disk::{replace_checkpoint, written_or_removed};
 use super::lazy_files::{LazyFile, LazyFiles};
 use super::quarantine::{self, Reason};
 use super::start::StoredStart;
-use super::{abort_checksums, caught_up, letter_case, preallocation, synced_marker, topic_id};
+use super::{abort_checksums, caught_up, letter_case, preallocation, side_files, topic_id};
 use crate::io::{Disk, File, OpenMode};
 use crate::job::{Job, Pool, jobs};
 use crate::log::{
@@ -297,7 +297,9 @@ fn open_cut(
     let epochs = files::read_if_there(disk, &directory.join(LEADER_EPOCHS))?;
     let epochs = epochs.map(|text| String::from_utf8_lossy(&text).into_owned());
     let mut names = names_in(disk, directory)?;
-    let has_synced_marker = names.iter().any(|name| name == synced_marker::FILE_NAME);
+    if names.iter().any(|name| name == side_files::SYNCED) {
+        files::unlink_if_there(disk, &directory.join(side_files::SYNCED))?;
+    }
     let evidence = if tier.is_tiered() {
         Evidence::Indexes
     } else {
@@ -407,9 +409,6 @@ fn open_cut(
         }
         _ => false,
     });
-    if has_synced_marker {
-        loaded.log.synced_marker = synced_marker::review(disk, directory, &loaded)?;
-    }
     if let Some(reason) = committed_loss(remembered, cut, loaded.log.log_end())
         .filter(|_| !is_superseded)
         .or((is_uncertain || has_bad_batch).then_some(Reason::Damaged))

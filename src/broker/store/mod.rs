@@ -72,7 +72,6 @@ pub(crate) mod side_files;
 pub(crate) mod splice;
 mod staging;
 mod start;
-mod synced_marker;
 mod syncs;
 mod topic_id;
 mod trim;
@@ -100,7 +99,6 @@ pub use relocation::{CopyStep, LivePart, Placed, Relocation, TakePlace, is_same_
 pub(crate) use replica::skips_offsets;
 pub(crate) use staging::{Readiness, RunGrowth};
 pub(crate) use start::Extension;
-pub(crate) use synced_marker::Standing;
 pub(crate) use topic_id::probable_topic_of;
 pub use unsynced::Unsynced;
 pub(crate) use voter_files::{VoterAppend, VoterWrite, WriteStage};
@@ -272,7 +270,6 @@ pub struct Store {
     file_check: FileCheckState,
     listed: segment_list::Listed,
     staging: staging::Staging,
-    synced: synced_marker::SyncedMarker,
     /// Absent unless the store is on a shard.
     journal: Option<Box<journal::Link>>,
 }
@@ -301,7 +298,6 @@ impl Store {
                 None => log::AgreedStart::trusting(log.log_start()),
             },
             touched: log.lacks_derived_files(),
-            synced: synced_marker::SyncedMarker::new(log.synced_marker.take()),
             directory,
             log,
             active: ActiveSegment::new(active),
@@ -386,7 +382,7 @@ impl Store {
 
     /// Applies changed settings.
     pub fn configure(&mut self, config: Arc<log::LogConfig>) {
-        self.log.set_config(self.synced.configure(config));
+        self.log.set_config(config);
     }
 
     pub(crate) fn health(&self) -> Health {
@@ -520,12 +516,6 @@ impl Store {
             (Background::AbortChecksums, Outcome::Done(_)) => None,
             // A failure can only cause a needless copy of the log.
             (Background::CaughtUp, Outcome::Done(_)) => None,
-            (Background::WritingSyncedMarker, Outcome::Done(output)) => {
-                self.synced_marker_changed(true, output.of::<synced_marker::WriteMarker>(), out)
-            }
-            (Background::RemovingSyncedMarker, Outcome::Done(output)) => {
-                self.synced_marker_changed(false, output.of::<synced_marker::RemoveMarker>(), out)
-            }
             (Background::Listing, Outcome::Done(_)) => {
                 self.segment_list_written(out);
                 None

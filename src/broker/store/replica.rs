@@ -105,10 +105,9 @@ impl Store {
     }
 
     /// Shuts the store, whose log is to be truncated to match the leader of that epoch.
-    pub(crate) fn shut_for_truncation(&mut self, epoch: LeaderEpoch, out: &mut Operations) {
+    pub(crate) fn shut_for_truncation(&mut self, epoch: LeaderEpoch) {
         self.replica.truncated_in = Some(epoch).filter(|epoch| epoch.0 >= 0);
         self.shut();
-        self.withdraw_synced_marker(out);
     }
 
     /// Has the next reopening of the log skip the offsets of its unplaced records.
@@ -151,7 +150,6 @@ impl Store {
                 damage.formerly_corrupt.push(corruption.offsets.start);
             }
         }
-        self.inherit_trust(before);
         self.replica.recovered_end = before.replica.recovered_end.min(self.log.log_end());
         let start = self.log.log_start();
         self.replica.checkpointed_start = before.durable_log_start().min(start);

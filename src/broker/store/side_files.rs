@@ -9,8 +9,6 @@
 //! | `millstream-log-start` | Advanced here to the start that the other broker has recorded |
 //! | `millstream.aborts` | An entry applies only to a segment with the same offsets, size and leader epoch |
 //! | `millstream.caught-up` | Still valid while the log reaches its offset |
-//! | `millstream.synced` | Void: it names a process that is no longer the last one to have registered |
-//! | `millstream.commits` | At worst voids `millstream.synced` |
 //! | `millstream.moves` | Only breaks a tie between equal copies |
 //! | `millstream.outdated` | Applies only while the live log has neither caught up nor got a newer leader epoch |
 //! | `millstream.quorum` | Superseded by a newer `quorum-state` |
@@ -22,7 +20,7 @@
 
 use super::checkpoints::StoredCheckpoint;
 use super::start::AGREED_START;
-use super::{caught_up, files, segment_list, synced_marker};
+use super::{caught_up, files, segment_list};
 use crate::io::{Disk, OpenMode};
 use crate::log::{self, EpochStart, Epochs, StartFile};
 use crate::sorted::SortedMap;
@@ -34,6 +32,9 @@ use std::path::Path;
 /// tells the destination from the source.
 const MOVES: &str = "millstream.moves";
 
+/// With it, 0.1.6 vouches for a log in elections. A load removes it, so that it vouches for nothing after a rollback.
+pub(super) const SYNCED: &str = "millstream.synced";
+
 /// Whether a broker gives that name to a file in a partition's directory.
 pub(super) fn is_log_file(name: &str) -> bool {
     let name = name.trim_end_matches(".tmp");
@@ -43,7 +44,7 @@ pub(super) fn is_log_file(name: &str) -> bool {
         segment_list::FILE_NAME,
         log::abort_checksums::FILE_NAME,
         caught_up::FILE_NAME,
-        synced_marker::FILE_NAME,
+        SYNCED,
         AGREED_START,
         MOVES,
     ];

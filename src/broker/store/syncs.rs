@@ -113,9 +113,6 @@ impl Store {
         };
         if let Some(end) = durable_end {
             self.log.set_flushed(end);
-            if self.synced.awaits_sync {
-                self.update_synced_marker(out);
-            }
         }
         self.submit_syncs(out);
         if is_seal {

@@ -2,9 +2,8 @@
 
 use super::{Answer, Cluster, Draft, Record, Sessions, refused};
 use crate::metadata::{
-    Broker, BrokerEvent, Decision, LOG_REPORTS, METADATA_VERSION, Refusal, change_partitions,
-    predecessor_of, register_broker, registered_endpoints, registered_features, set_predecessor,
-    versions,
+    Broker, BrokerEvent, Decision, METADATA_VERSION, Refusal, change_partitions, register_broker,
+    registered_endpoints, registered_features, versions,
 };
 use crate::mutation::{Mutation, planted};
 use crate::types::{NodeId, Now, Offset, Uuid};
@@ -70,7 +69,6 @@ impl Cluster<'_> {
             broker.fenced = same.fenced;
             broker.in_controlled_shutdown = same.in_controlled_shutdown;
             broker.cordoned_log_dirs = same.cordoned_log_dirs.clone();
-            set_predecessor(&mut broker, predecessor_of(same));
             if !sessions.is_live(id, same.epoch, now) {
                 sessions.begin(id, same.epoch, end.0, now);
             }
@@ -90,11 +88,6 @@ impl Cluster<'_> {
             false => BrokerEvent::StoppedUncleanly(id),
         };
         broker.epoch = end.0;
-        let reports_logs = broker.features.iter().any(|(name, ..)| name == LOG_REPORTS);
-        set_predecessor(
-            &mut broker,
-            known.filter(|_| reports_logs).map(|it| it.incarnation),
-        );
         let mut draft = Draft::new(self.image);
         draft.after(self.rules, event);
         let mut records = draft.records;

@@ -34,7 +34,6 @@ mod log;
 pub(crate) mod mirrors;
 pub(crate) mod partition_change;
 mod placement;
-mod predecessor;
 mod quotas;
 mod records;
 mod replay;
@@ -87,7 +86,6 @@ pub use mirrors::{MIRRORS_FEATURE, MirrorRole, is_mirror_setting};
 pub use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
 pub use placement::place_replicas;
-pub use predecessor::{predecessor_of, set_predecessor};
 pub use quotas::EntityFilter;
 pub use quotas::{
     CLIENT_ID, CONSUMER_BYTE_RATE, IP, PRODUCER_BYTE_RATE, QuotaChange, QuotaMatch, QuotaOwner,

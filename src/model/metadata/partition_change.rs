@@ -390,11 +390,6 @@ impl<'a> PartitionChange<'a> {
         self.most_complete = replica;
     }
 
-    /// Makes a replica eligible that is known to have every committed record.
-    pub fn add_eligible(&mut self, replica: NodeId) {
-        self.elr.push(replica);
-    }
-
     pub fn set_stand_in(&mut self, replica: Option<NodeId>) {
         self.stand_in = replica;
     }

@@ -10,14 +10,13 @@
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
 //! | One bit of a batch that cannot be kept, such as a marker | The caller corrects it (`flipped_bit`) and loads again |
 
-use super::flipped_bit::is_intact_but_for_a_bit;
 use super::{LoadError, Loading, Read, failed};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::damage::{Fault, Found, RestoredHeader};
 use crate::log::names::FileKind;
 use crate::log::producers::Producers;
 use crate::log::salvage::has_intact_batch;
-use crate::log::scan::{Source, Walk, read_all};
+use crate::log::scan::{Walk, read_all};
 use crate::log::verify::MARKER_BYTES;
 use crate::types::{Offset, ProducerId};
 use std::io;
@@ -220,29 +219,6 @@ impl Loading<'_> {
             last_offset_delta,
             ..stored
         }))
-    }
-}
-
-/// Whether the bytes from `position` on, where recovery has found no intact batch, are what a power failure leaves of a write. Such
-/// a write was never synced, whereas a corrupt batch may have been.
-pub(crate) fn is_torn_write(log: &dyn Source, segment: Offset, position: u64) -> io::Result<bool> {
-    let length = log.length();
-    if position + HEADER_BYTES as u64 > length {
-        return Ok(true);
-    }
-    let mut walk = Walk::whole(log, length);
-    let stored = Header::read(walk.window(position, HEADER_BYTES)?).expect("a header's bytes");
-    let end = position + stored.size() as u64;
-    let is_framed = stored.magic == MAGIC_V2 && stored.size() >= HEADER_BYTES && end <= length;
-    if is_framed && is_intact_but_for_a_bit(&mut walk, position, &stored)?
-        || with_true_frame(&mut walk, position..length, |_, _| Ok(true))?.is_some()
-    {
-        return Ok(false);
-    }
-    match stored.is_plausible() {
-        true if end > length => Ok(!has_intact_batch(log, segment, position)?),
-        true => may_be_torn(&mut walk, position, end, length),
-        false => may_be_torn(&mut walk, position, position + HEADER_BYTES as u64, length),
     }
 }
 

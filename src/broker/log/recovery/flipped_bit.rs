@@ -59,17 +59,6 @@ pub(crate) fn find_flipped_bit(
     Ok(Some(Correction { position, byte }))
 }
 
-/// Whether the CRC of the batch at that position holds, or would with one bit flipped. Heavier damage may pass for that.
-pub(super) fn is_intact_but_for_a_bit(
-    walk: &mut Walk<'_>,
-    position: u64,
-    header: &Header,
-) -> io::Result<bool> {
-    let syndrome = walk.crc(position, header)? ^ header.crc;
-    let (start, end) = (header.crc_of_kind().1 as u64, header.size() as u64);
-    Ok(syndrome == 0 || locate(syndrome, start, end).is_some())
-}
-
 /// The byte and the bit with that syndrome, in a batch whose CRC directly precedes the bytes `start..end` that it covers.
 fn locate(syndrome: u32, start: u64, end: u64) -> Option<(u64, u8)> {
     if syndrome.is_power_of_two() {

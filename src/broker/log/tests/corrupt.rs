@@ -78,32 +78,3 @@ fn a_corrupt_transactional_batch_is_kept_and_begins_no_transaction() {
     let loaded = disk.load(config(), 0, false);
     assert_eq!((loaded.cut, loaded.log.last_stable()), (None, Offset(3)));
 }
-
-#[test]
-fn a_torn_write_is_told_from_a_flipped_bit() {
-    let batches = [0, 1].map(|base| placed(&batch(1, 1_500, NOW.0), Offset(base), EPOCH));
-    let (intact, size) = (batches.concat(), batches[0].len());
-    let is_torn = |bytes: &[u8], position: usize| {
-        crate::log::is_torn_write(&Bytes(bytes), Offset(0), position as u64).unwrap()
-    };
-    for sector in 0..intact.len().div_ceil(512) {
-        let unwritten = sector * 512..intact.len().min(sector * 512 + 512);
-        let position = unwritten.start / size * size;
-        let mut bytes = intact.clone();
-        bytes[unwritten.clone()].fill(0);
-        assert!(is_torn(&bytes, position), "sector {sector}");
-        assert!(is_torn(&intact[..unwritten.start], position), "{sector}");
-    }
-    for bit in (0..8 * 70).chain(8 * size..8 * (size + 70)) {
-        let mut bytes = intact.clone();
-        bytes[bit / 8] ^= 1 << (bit % 8);
-        assert!(!is_torn(&bytes, bit / 8 / size * size), "bit {bit}");
-        let before_torn = &bytes[..size + 30];
-        assert!(bit >= 8 * size || !is_torn(before_torn, 0), "bit {bit}");
-    }
-    let mut zeros = Builder::new(Offset(0), EPOCH);
-    zeros.push(NOW, None, Some(&[0; 20_000]), &[]);
-    let mut bytes = zeros.finish().to_vec();
-    bytes[10_000] ^= 1;
-    assert!(!is_torn(&bytes, 0), "a large value of zeros");
-}

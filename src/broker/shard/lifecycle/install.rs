@@ -132,7 +132,6 @@ impl Shard {
         let log_config = self.lifecycle.log_configs.share(log_config);
         let partition = self.partitions.slot(slot);
         partition.store.configure(log_config);
-        partition.store.update_synced_marker(&mut out.operations);
         let start_before = partition.store.log().log_start();
         let limits_before = partition.retention_limits();
         let before = std::mem::replace(&mut partition.config, config.clone());
@@ -522,14 +521,6 @@ impl Shard {
         } = partition.remembered;
         let has_lost_records = adopted.store.log().log_end() < high_watermark.max(recovery_point)
             && !planted(Mutation::LostLogElected);
-        // Unplaced records are no sign of a loss: a power failure leaves them when it tears the earlier of two commits in flight.
-        if has_lost_records {
-            adopted.store.doubt_records();
-        }
-        if let Some((_, assigned)) = assigned {
-            self.replicator()
-                .review_standing(slot, assigned, image, out);
-        }
         if replicas > 1
             && (has_lost_records || assigned.is_some_and(|(_, it)| it.leader == NO_LEADER))
         {

@@ -38,20 +38,6 @@ impl Replicator<'_> {
         self.begin_truncation(id, cut, None, out)
     }
 
-    /// [`Replicator::truncate_log`] at the leader's word, which costs no committed record.
-    pub(crate) fn truncate_to_leader(
-        &mut self,
-        id: PartitionId,
-        cut: Cut,
-        out: &mut Outbox,
-    ) -> Result<(), ErrorCode> {
-        self.truncate_log(id, cut, out)?;
-        if let Some((_, partition)) = self.partitions.find(id) {
-            partition.store.note_divergence(cut.at());
-        }
-        Ok(())
-    }
-
     /// Empties a tiered log, which then continues after a remote segment. Otherwise like [`Replicator::truncate_log`].
     pub(crate) fn restart_log(
         &mut self,
@@ -86,7 +72,7 @@ impl Replicator<'_> {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         partition.state.enter(Life::Cutting(CutStep::Emptying(cut)));
-        (partition.store).shut_for_truncation(partition.epoch, &mut out.operations);
+        (partition.store).shut_for_truncation(partition.epoch);
         match swap {
             Some(swap) => self.service.recopies.swaps.insert(id, swap),
             None => self.service.recopies.swaps.remove(&id),

@@ -15,7 +15,6 @@ use crate::metadata::{self, Image, NO_LEADER};
 use crate::replica::{self, ChangeAnswer};
 use crate::shard::data::{Activity, Leadership, PartitionSlot, Turn};
 use crate::store::Remembered;
-use crate::store::Standing;
 use crate::types::{Desk, LeaderEpoch, NodeId, Now, Offset, PartitionId, ShardId};
 use millstream_formats::internal::ReplicaLog;
 
@@ -45,8 +44,6 @@ impl Replicator<'_> {
         partition
             .state
             .update_passed_over(assigned.is_uncompared(me), assigned.isr.contains(&me));
-        self.review_standing(slot, assigned, image, out);
-        let partition = self.partitions.slot(slot);
         if assigned.leader != NO_LEADER {
             self.integrity.salvages.interrupt(id);
         }
@@ -101,31 +98,6 @@ impl Replicator<'_> {
                 .on_new_leader_epoch(self.partitions, slot, out);
         }
         self.take_turn(now, slot, image, out);
-    }
-
-    /// Tells a store what the metadata say of its replica.
-    pub(crate) fn review_standing(
-        &mut self,
-        slot: PartitionSlot,
-        assigned: &metadata::Partition,
-        image: &Image,
-        out: &mut Outbox,
-    ) {
-        let (partition, env) = self.partitions.slot_with_env(slot);
-        let (me, incarnation) = (env.config.node_id, env.incarnation);
-        let Some(broker) = image.broker(me).filter(|it| it.incarnation == incarnation) else {
-            return;
-        };
-        let has_lost_log = assigned.has_lost_log(me);
-        let standing = Standing {
-            incarnation,
-            predecessor: metadata::predecessor_of(broker).filter(|_| !has_lost_log),
-            is_replicated: assigned.replicas.len() > 1,
-            is_in_isr: assigned.isr.contains(&me),
-            is_in_elr: assigned.elr.contains(&me),
-            is_suspect: has_lost_log || assigned.last_known_elr.contains(&me),
-        };
-        (partition.store).review_standing(&standing, &mut out.operations);
     }
 
     /// The broker starts as its own controller: partitions that other brokers have, too, take their roles.
@@ -253,7 +225,6 @@ impl Replicator<'_> {
             }
             Turn::Lead(assigned) => {
                 let is_mirrored = partition.mirror().is_some();
-                partition.store.trust_records(&mut out.operations);
                 if !partition.is_copy() {
                     partition.store.begin_epoch(epoch, &mut out.operations);
                 }

@@ -67,7 +67,6 @@ jobs! {
         let growth_bytes = GROWTH_BYTES.min(extent_bytes / 4).next_multiple_of(alignment);
         file.bypass_cache();
         fill(disk, &file, 0..growth_bytes)?;
-        super::markers::note_journal(disk, &log_dir, growth_bytes)?;
         disk.sync_directory(&log_dir)?;
         let mut idle = Vec::new();
         for _ in 0..=COMMITS_MAX {
@@ -79,14 +78,11 @@ jobs! {
     }
 
     /// Writes zeros to a range of a journal of `size` bytes, durably.
-    FillJournal(disk, log_dir: PathBuf, file: File, range: Range<u64>, size: u64) in Disk -> Result<()> {
+    FillJournal(disk, file: File, range: Range<u64>, size: u64) in Disk -> Result<()> {
         // Only a direct write to allocated blocks shares the inode's lock with commits, so the first job allocates them
         // all. If it cannot, the write does, or reports why not.
         let _ = disk.allocate(&file, size);
-        fill(disk, &file, range.clone())?;
-        // After a failure the file has an earlier length, which is still true.
-        let _ = super::markers::note_journal(disk, &log_dir, range.end);
-        Ok(())
+        fill(disk, &file, range)
     }
 
     /// Overwrites a range of a journal with zeros, durably, in steps between which commits get the disk.

@@ -70,9 +70,7 @@ impl Listing {
         if self.is_empty() {
             return Ok(());
         }
-        if self.has_file(markers::HAS_JOURNAL) {
-            markers::forget_journal(disk, &self.log_dir)?;
-        }
+        markers::forget_journal(disk, self)?;
         for journal in &self.journals {
             files::remove_directory_with_files(disk, &journal.path).map_err(at(&journal.path))?;
         }

@@ -4,7 +4,6 @@
 
 use super::catalog::Catalog;
 use super::listing::{Journal, Listing, at};
-use super::markers::Markers;
 use super::names::{JournalKind, RunId};
 use super::pending::{Pending, PendingLog, StoredSlot, write_slots};
 use super::place::{Outcome, Placement};
@@ -61,15 +60,9 @@ pub(crate) fn replay(
     log_dirs: &[PathBuf],
     sync_threads: usize,
 ) -> Vec<Result<(Replayed, Pending)>> {
-    let inspect = |path: &PathBuf| match Listing::read(disk, path) {
-        Ok(listing) => Markers::inspect(disk, &listing, sync_threads),
-        Err(_) => Markers::default(),
-    };
-    let markers = Vec::from_iter(log_dirs.iter().map(inspect));
     let mut replay = Replay::new(disk, log_dirs, sync_threads);
     replay.place_journals();
     replay.place_entries();
-    replay.settle_markers(markers);
     replay.finish()
 }
 
@@ -429,21 +422,6 @@ impl<'a> Replay<'a> {
                         .push(unplaced.path.clone());
                 }
                 self.note_unplaced(Some(id), unplaced);
-            }
-        }
-    }
-
-    fn settle_markers(&mut self, markers: Vec<Markers>) {
-        let (disk, threads) = (self.disk, self.threads);
-        for (result, markers) in self.log_dirs.iter_mut().zip(markers) {
-            let Ok(LogDir {
-                listing, replayed, ..
-            }) = result
-            else {
-                continue;
-            };
-            if let Err(error) = markers.settle(disk, listing, replayed, threads) {
-                *result = Err(error);
             }
         }
     }

@@ -398,7 +398,6 @@ impl Writer {
         }
         self.is_growing = true;
         let job = FillJournal {
-            log_dir: env.placement.log_dirs[log_dir].0.clone(),
             file: file.file.clone(),
             range: file.filled..end,
             size,
