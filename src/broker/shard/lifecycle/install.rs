@@ -120,13 +120,7 @@ impl Shard {
     }
 
     /// Puts its topic's settings into force for a partition.
-    pub(crate) fn configure(
-        &mut self,
-        now: Now,
-        slot: PartitionSlot,
-        config: &Arc<TopicConfig>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn configure(&mut self, now: Now, slot: PartitionSlot, config: &Arc<TopicConfig>) {
         let id = self.partitions.slot(slot).id;
         let log_config = log_config(&self.partitions.env().config, config, id);
         let log_config = self.lifecycle.log_configs.share(log_config);
@@ -334,7 +328,7 @@ impl Shard {
                         == Some(assigned);
                 if !is_current {
                     self.record_changes(now, install, slot, image);
-                    self.configure(now, slot, &config, out);
+                    self.configure(now, slot, &config);
                     self.delete_superseded_log(slot, assigned, out);
                     self.replicator().take_role(now, slot, assigned, image, out);
                 }

@@ -36,7 +36,7 @@ impl Shard {
         let topic = partition.topic.clone();
         let image = self.partitions.env().newest_image.clone();
         let config = self.topic_config(&image, &topic);
-        self.configure(now, slot, &config, out);
+        self.configure(now, slot, &config);
         self.review_open_replica(slot, out);
         if self.partitions.slot(slot).leadership.leads() {
             self.coordinators.coordinate(&mut self.partitions, slot);

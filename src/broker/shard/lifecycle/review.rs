@@ -86,7 +86,7 @@ impl Shard {
         let topic = partition.topic.clone();
         let image = self.partitions.env().newest_image.clone();
         let config = self.topic_config(&image, &topic);
-        self.configure(now, slot, &config, out);
+        self.configure(now, slot, &config);
         if has_new_clock {
             // A segment can be older by either clock.
             let (partition, env) = self.partitions.slot_with_env(slot);
