@@ -51,7 +51,7 @@ impl Shard {
     }
 
     /// Configures the next partitions, and returns their slots.
-    fn configure_next(&mut self, now: Now, out: &mut Outbox) -> Range<u32> {
+    fn configure_next(&mut self, now: Now) -> Range<u32> {
         let review = self.lifecycle.review.as_ref().expect("a pass has begun");
         let (first, has_new_settings) = (review.next_slot, review.has_new_settings);
         let has_new_clock = review.with_new_clock.is_some();
@@ -63,20 +63,14 @@ impl Shard {
                 break;
             }
             if has_new_settings {
-                self.reconfigure(now, PartitionSlot(end), has_new_clock, out);
+                self.reconfigure(now, PartitionSlot(end), has_new_clock);
             }
             end += 1;
         }
         first..end
     }
 
-    fn reconfigure(
-        &mut self,
-        now: Now,
-        slot: PartitionSlot,
-        has_new_clock: bool,
-        out: &mut Outbox,
-    ) {
+    fn reconfigure(&mut self, now: Now, slot: PartitionSlot, has_new_clock: bool) {
         let Some(partition) = self.partitions.get(slot) else {
             return;
         };
@@ -104,7 +98,7 @@ impl Shard {
         install: Option<u64>,
         out: &mut Outbox,
     ) -> bool {
-        let slots = self.configure_next(now, out);
+        let slots = self.configure_next(now);
         let (image, end) = (self.partitions.env().newest_image.clone(), slots.end);
         meet_brokers(&mut self.partitions, now, slots, &image, out);
         let mut review = self.lifecycle.review.take().expect("a pass has begun");
