@@ -590,12 +590,15 @@ fn partitions_wait_for_an_unreadable_journal_after_a_power_cut() {
 #[test]
 fn replay_leaves_a_compacted_segment_alone() {
     let mut run = Run::warm(1_024);
-    run.alone
-        .take_records(&[config("cleanup.policy", "compact")]);
+    // The compaction has to come before the journal erases its records, after a minute.
+    run.alone.take_records(&[
+        config("file.delete.delay.ms", "0"),
+        config("cleanup.policy", "compact"),
+    ]);
     for _ in 0..6 {
         run.produce_round(100);
     }
-    run.alone.now.monotonic_us += 90_000_000;
+    run.alone.now.monotonic_us += 45_000_000;
     run.settle();
     let compacted = run.stored(0);
     assert!(compacted.len() < 8, "{compacted:?}");
