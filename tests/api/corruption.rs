@@ -310,7 +310,7 @@ fn fetch_until_error(broker: &Broker, topic: &Topic) -> (Vec<i64>, ErrorCode) {
         if fetched.records.is_empty() {
             return (offsets, fetched.response.error_code);
         }
-        offsets.extend(scan(&fetched.records).map(|(_, header)| header.base_offset.0));
+        offsets.extend(scan(fetched.records).map(|(_, header)| header.base_offset.0));
     }
 }
 
