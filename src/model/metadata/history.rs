@@ -195,6 +195,7 @@ mod tests {
 
     fn assignment(replicas: &[i32]) -> MetadataRecord<'static> {
         MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: 0,
             topic_id: TOPIC,
             replicas: Some(replicas.to_vec()),
             isr: Some(vec![1]),
@@ -204,6 +205,7 @@ mod tests {
 
     fn election(leader: i32, is_unclean: bool) -> MetadataRecord<'static> {
         MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: 0,
             topic_id: TOPIC,
             leader,
             leader_recovery_state: i8::from(is_unclean),
