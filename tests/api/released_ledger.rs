@@ -1,10 +1,12 @@
-//! The directories of three voters written by release 4aef5a0d open with everything in them.
+//! The directories of three voters written by the releases 4aef5a0d and be076f23 open with everything in them.
 //!
 //! `released_ledger.tar.zst` holds the log directories `1/`, `2/` and `3/`, the output of that release's commands in
 //! `expected.json`, and the script that wrote them. There are deleted records, the offset 12 of the group `billing`, and
 //! two committed, an aborted and an open transaction. All voters were killed, so each directory is fenced and has a
 //! ledger, and the last records of `staged` and `durable` are only in its journals. These also hold records of a deleted
 //! topic, `reused`, whose name has been taken again.
+//!
+//! `released_events.tar.zst` holds the same of be076f23, with its files of events, and a topic that was written with `acks=1`.
 
 use crate::members::until;
 use crate::released::AGELESS;
@@ -15,8 +17,6 @@ use crate::voters::Voters;
 use millstream::wire::ErrorCode;
 use serde_json::Value;
 
-const ARCHIVE: &[u8] = include_bytes!("released_ledger.tar.zst");
-
 const SETTINGS: [&str; 3] = [
     "auto.leader.rebalance.enable=false",
     // The timeout of the open transaction has long passed.
@@ -26,7 +26,16 @@ const SETTINGS: [&str; 3] = [
 
 #[test]
 fn released_voters_replay_the_journals_of_their_ledgers() {
-    let (directories, expected) = unpack_nodes(ARCHIVE);
+    assert_opens_whole(include_bytes!("released_ledger.tar.zst"));
+}
+
+#[test]
+fn released_voters_with_events_and_announced_acks_replay_their_journals() {
+    assert_opens_whole(include_bytes!("released_events.tar.zst"));
+}
+
+fn assert_opens_whole(archive: &[u8]) {
+    let (directories, expected) = unpack_nodes(archive);
     let mut voters = Voters::on(directories.into());
     let settings = AGELESS.into_iter().chain(SETTINGS);
     voters.settings = settings.map(String::from).collect();
