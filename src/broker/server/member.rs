@@ -277,13 +277,7 @@ impl Node {
         let known = online
             .chain(Some(&config.metadata_log_dir).filter(is_apart))
             .filter_map(|path| Some((path.clone(), KnownDirectory::open(disk, path)?)));
-        shard.set_start_conditions(
-            self.identity.incarnation,
-            disk.open_files_max(),
-            failed,
-            ledgers,
-            known.collect(),
-        );
+        shard.set_start_conditions(disk.open_files_max(), failed, ledgers, known.collect());
         for directory in directories.iter() {
             directory.repair_checkpoints(disk);
         }

@@ -53,8 +53,6 @@ pub(crate) struct ShardEnv {
     /// Its replicas that have no log yet: see [`Change::postponed`](crate::mail::Change::postponed).
     pub(crate) postponed: Arc<SortedSet<PartitionId>>,
     pub(crate) placement: Placement,
-    /// This process's incarnation id.
-    pub(crate) incarnation: crate::types::Uuid,
     /// By log directory. The shards of a broker share them.
     pub(crate) ledgers: Vec<Arc<Ledger>>,
     /// The log directories and that of the metadata log, as the start has opened them.
@@ -134,7 +132,6 @@ impl ShardEnv {
             owners: Owners::default(),
             newest_owners: Owners::default(),
             postponed: Arc::default(),
-            incarnation: crate::types::Uuid::ZERO,
             ledgers,
             known_dirs: SortedMap::new(),
             disks: placement.log_dirs.iter().map(|_| Arc::default()).collect(),

@@ -13,7 +13,7 @@ use crate::store::journal::Ledger;
 use crate::store::log_dir_check::KnownDirectory;
 use crate::store::quarantine::OutdatedLog;
 use crate::store::{LoadFault, LogToLoad, OpenedLog};
-use crate::types::{NodeId, Now, PartitionId, ShardId, Uuid};
+use crate::types::{NodeId, Now, PartitionId, ShardId};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -98,13 +98,11 @@ impl Shard {
     /// Sets what the start has found: the limit of open files, and the log directories that are unusable.
     pub(crate) fn set_start_conditions(
         &mut self,
-        incarnation: Uuid,
         files_max: usize,
         failed_dirs: SortedSet<usize>,
         ledgers: Vec<Arc<Ledger>>,
         known_dirs: SortedMap<PathBuf, KnownDirectory>,
     ) {
-        self.partitions.env_mut().incarnation = incarnation;
         self.partitions.env_mut().known_dirs = known_dirs;
         self.partitions.env_mut().ledgers = ledgers;
         self.lifecycle.opening.files_max = Some(files_max);
@@ -187,7 +185,6 @@ impl Shard {
         let image = (own.image.clone(), own.image_offset);
         let (files_max, failed_dirs) = (self.open_files_max(), own.failed_dirs.clone());
         let (ledgers, known_dirs) = (own.ledgers.clone(), own.known_dirs.clone());
-        let incarnation = own.incarnation;
         let install_steps = self.lifecycle.install_watch.steps.clone();
         let (found, recopies, salvages) = (
             self.lifecycle.found.clone(),
@@ -204,7 +201,7 @@ impl Shard {
                 Checkpoints::default(),
                 seed,
             );
-            shard.set_start_conditions(incarnation, files_max, failed_dirs, ledgers, known_dirs);
+            shard.set_start_conditions(files_max, failed_dirs, ledgers, known_dirs);
             shard.lifecycle.found = found;
             shard.lifecycle.install_watch.steps = install_steps;
             shard.replication.recopies = recopies;
