@@ -163,22 +163,22 @@ fn readers_wait_for_the_stopped_replica_that_has_the_oldest_records() {
     initialize(three.broker(3), "t", &topic, 0, 1, 0);
     initialize(three.broker(3), "ahead", &topic, 0, 1, END - 1);
     end_tiering_without_broker_2(&mut three, &topic);
-    let wait_for_consumers = |three: &Three, start, error| {
+    let wait_for_consumers = |three: &Three| {
         let mut client = three.client(3);
         until(
             || {
                 let earliest = list_within(&mut client, &topic, -2, (-1, 0));
                 (earliest.offset, consume(&mut client, &topic, 0..END))
             },
-            |found| *found == (start, (0, error)),
+            |found| *found == (0, (0, ErrorCode::KAFKA_STORAGE_ERROR)),
         );
     };
-    wait_for_consumers(&three, 0, ErrorCode::KAFKA_STORAGE_ERROR);
+    wait_for_consumers(&three);
 
     three.take(3).stop();
     three.start_broker_with(3, &["millstream.unclean.recovery.timeout.ms=0"]);
     three.wait_for_leader(&topic, 3);
-    wait_for_consumers(&three, END - 1, ErrorCode::OFFSET_OUT_OF_RANGE);
+    wait_for_consumers(&three);
     let mut member = ShareMember::new(three.broker(3), &topic, 1, "m");
     assert_eq!(member.poll(), []);
     let mut other = ShareMember::new(three.broker(3), &ahead, 1, "n");

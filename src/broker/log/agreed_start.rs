@@ -32,10 +32,9 @@ const HOLD_US_MAX: u64 = 10_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Hold {
     Nobody,
-    /// They never return to an offset that they have passed, so they wait until every assigned replica has answered.
-    ShareGroups,
-    /// They wait for a timeout at most.
-    Consumers,
+    /// Consumers and share groups never return to an offset that they have passed, so they wait until every assigned replica
+    /// has answered.
+    Readers,
     /// The running replicas are being asked. Followers and retention wait too.
     Everyone,
 }
@@ -415,26 +414,21 @@ impl AgreedStart {
         self.held(Hold::Everyone).is_some()
     }
 
-    /// The offsets that consumers must not be led past.
-    pub(crate) fn held_for_consumers(&self) -> Option<Range<Offset>> {
-        self.held(Hold::Consumers)
-    }
-
-    /// The offsets that share groups must not be led past.
-    pub(crate) fn held_for_share_groups(&self) -> Option<Range<Offset>> {
-        self.held(Hold::ShareGroups)
+    /// The offsets that consumers and share groups must not be led past.
+    pub(crate) fn held_for_readers(&self) -> Option<Range<Offset>> {
+        self.held(Hold::Readers)
     }
 
     /// Whether a read of that offset has to wait for an answer.
     pub(crate) fn holds_read(&self, offset: Offset) -> bool {
-        self.held_for_consumers()
+        self.held_for_readers()
             .is_some_and(|it| it.contains(&offset))
     }
 
     /// The offsets that a leader holds for replicas that are stopped or do not answer, and those replicas.
     pub(crate) fn awaited(&self) -> Option<(Range<Offset>, &[NodeId])> {
         let doubt = self.doubt.as_ref().filter(|it| it.hold < Hold::Everyone)?;
-        Some((self.held_for_share_groups()?, doubt.awaited.as_slice()))
+        Some((self.held_for_readers()?, doubt.awaited.as_slice()))
     }
 
     /// Whether a follower whose log has these offsets, and ends before the leader's starts, must not be told so yet: it would
@@ -468,7 +462,6 @@ impl AgreedStart {
     pub(crate) fn review(
         &mut self,
         now_us: u64,
-        consumer_timeout_ms: u64,
         sources: &[(NodeId, bool)],
     ) -> Vec<(NodeId, bool)> {
         let Some(doubt) = &mut self.doubt else {
@@ -488,10 +481,8 @@ impl AgreedStart {
             Hold::Everyone
         } else if unanswered.is_empty() || doubt.is_expired {
             Hold::Nobody
-        } else if waited_us / 1000 < consumer_timeout_ms {
-            Hold::Consumers
         } else {
-            Hold::ShareGroups
+            Hold::Readers
         });
         doubt.awaited = unanswered.iter().map(|(node, _)| *node).collect();
         let has_answer = |wanted: &[NoSource]| {

@@ -105,8 +105,8 @@ pub(super) fn doubted_starts(seen: &Observation) -> Vec<Finding> {
             .map(|start| format!("{} may be on broker {}", start.range, list(&start.awaited)));
         let ids = Vec::from_iter(awaited.iter().map(ToString::to_string)).join(",");
         let fix = format!(
-            "Start broker {ids}: the leader copies the records from there. Meanwhile share groups wait, and consumers skip \
-             them after a timeout. If it is gone for good, `millstream cluster move --empty {ids} --execute` gives them \
+            "Start broker {ids}: the leader copies the records from there. Meanwhile consumers and share groups \
+             wait for them. If it is gone for good, `millstream cluster move --empty {ids} --execute` gives them \
              up; add --replication-factor if no other broker can take its replicas."
         );
         // Turning tiering off gives these records up unless that replica has them, and the store keeps them until it answers.

@@ -9,7 +9,6 @@ const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 /// Broker 2 runs, and broker 3 does not.
 const SOURCES: [(NodeId, bool); 2] = [(TWO, true), (THREE, false)];
-const TIMEOUT_MS: u64 = 300_000;
 
 fn epochs() -> Epochs {
     Epochs::parse("0\n3\n1 0\n2 40\n5 70\n").unwrap()
@@ -63,51 +62,47 @@ fn only_a_leaders_retention_and_a_sole_replica_decide_alone() {
 #[test]
 fn leader_waits_for_a_stopped_replica_but_other_followers_do_not() {
     let mut start = elected(StartCause::TieringEnded);
-    assert_eq!(start.review(0, TIMEOUT_MS, &SOURCES), SOURCES);
+    assert_eq!(start.review(0, &SOURCES), SOURCES);
     assert!(start.is_asking_running_replicas());
     start.note_answer(TWO, NoSource::Deleted);
-    assert_eq!(start.review(1, TIMEOUT_MS, &SOURCES), [(THREE, false)]);
+    assert_eq!(start.review(1, &SOURCES), [(THREE, false)]);
     assert!(!start.is_asking_running_replicas());
     assert_eq!(start.offset(), Offset(10));
     assert!(start.holds_follower(THREE, Offset(0)..Offset(50)));
     assert!(!start.holds_follower(THREE, Offset(0)..Offset(10)));
     assert!(!start.holds_follower(TWO, Offset(0)..Offset(50)));
     start.note_answer(THREE, NoSource::Lacks);
-    assert_eq!(start.review(2, TIMEOUT_MS, &SOURCES), []);
+    assert_eq!(start.review(2, &SOURCES), []);
     assert_eq!((start.offset(), start.in_doubt()), (Offset(100), None));
 }
 
 #[test]
 fn silence_releases_followers_and_a_refusal_confirms_nothing() {
     let mut start = elected(StartCause::Unknown);
-    start.review(5, TIMEOUT_MS, &SOURCES);
-    start.review(5 + HOLD_US_MAX, TIMEOUT_MS, &SOURCES);
+    start.review(5, &SOURCES);
+    start.review(5 + HOLD_US_MAX, &SOURCES);
     assert!(!start.is_asking_running_replicas());
     start.note_answer(TWO, NoSource::Refuses);
     start.note_answer(THREE, NoSource::Deleted);
-    assert_eq!(start.review(6 + HOLD_US_MAX, TIMEOUT_MS, &SOURCES), []);
+    assert_eq!(start.review(6 + HOLD_US_MAX, &SOURCES), []);
     assert_eq!(start.offset(), Offset(10));
 }
 
 #[test]
-fn consumers_wait_for_a_stopped_replica_until_the_timeout_and_share_groups_beyond_it() {
+fn readers_wait_for_a_stopped_replica_until_it_is_removed() {
     let mut start = elected(StartCause::TieringEnded);
     let offsets = Offset(10)..Offset(100);
     assert_eq!(start.awaited(), None);
     start.note_answer(TWO, NoSource::Lacks);
-    for (now_us, is_held) in [
-        (0, true),
-        (TIMEOUT_MS * 1000 - 1, true),
-        (TIMEOUT_MS * 1000, false),
-    ] {
-        start.review(now_us, TIMEOUT_MS, &SOURCES);
-        assert_eq!(start.holds_read(Offset(10)), is_held);
+    for now_us in [0, u64::MAX] {
+        start.review(now_us, &SOURCES);
+        assert!(start.holds_read(Offset(10)));
         assert!(!start.holds_read(Offset(100)));
-        assert_eq!(start.held_for_share_groups(), Some(offsets.clone()));
+        assert_eq!(start.held_for_readers(), Some(offsets.clone()));
         assert_eq!(start.awaited(), Some((offsets.clone(), &[THREE][..])));
     }
-    start.review(TIMEOUT_MS * 1000, TIMEOUT_MS, &SOURCES[..1]);
-    assert_eq!(start.held_for_share_groups(), None);
+    start.review(u64::MAX, &SOURCES[..1]);
+    assert_eq!(start.held_for_readers(), None);
 }
 
 #[test]
@@ -121,8 +116,8 @@ fn nobody_waits_for_a_stopped_replica_at_expired_records_even_after_a_restart() 
         let mut start = AgreedStart::load(&file.unwrap(), None, &log).unwrap();
         assert_eq!(start.unexpired_in_doubt().is_some(), is_held);
         start.set_role(ReplicaRole::Leader);
-        start.review(0, TIMEOUT_MS, &SOURCES[1..]);
-        assert_eq!(start.held_for_share_groups().is_some(), is_held);
+        start.review(0, &SOURCES[1..]);
+        assert_eq!(start.held_for_readers().is_some(), is_held);
     }
 }
 
@@ -141,7 +136,7 @@ fn the_end_of_tiering_is_confirmed_only_by_all_replicas_that_were_assigned_then(
         start.note_answer(TWO, NoSource::Lacks);
         let mut sole = start.clone();
         sole.set_role(ReplicaRole::Sole);
-        start.review(0, TIMEOUT_MS, &SOURCES[..1]);
+        start.review(0, &SOURCES[..1]);
         for start in [start, sole] {
             assert_eq!(start.offset(), Offset(100));
             assert_eq!(start.unconfirmed().is_empty(), is_confirmed);
@@ -158,7 +153,7 @@ fn a_followers_retention_needs_one_witness() {
     ] {
         let mut start = elected(StartCause::Retention);
         start.note_answer(TWO, answer);
-        start.review(0, TIMEOUT_MS, &SOURCES);
+        start.review(0, &SOURCES);
         assert_eq!(start.offset(), Offset(agreed), "{answer:?}");
     }
 }

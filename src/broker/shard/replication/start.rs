@@ -109,11 +109,10 @@ impl Replicator<'_> {
                 )
             })
             .collect();
-        let timeout_ms = env.config.unclean_recovery_timeout_ms();
         let unanswered = partition
             .store
             .update_agreed_start(&mut out.operations, |start| {
-                start.review(now.monotonic_us, timeout_ms, &sources)
+                start.review(now.monotonic_us, &sources)
             });
         let (epoch, wall) = (partition.epoch, env.expiry_time(now).wall);
         let remote = env.remote_segments(id).filter(|_| is_tiered);

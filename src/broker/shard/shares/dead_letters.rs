@@ -87,7 +87,7 @@ impl Entry {
         }
         let partitions = &mut *context.partitions;
         let log_start = partitions.by_id(self.key.partition).map_or(first, |it| {
-            let held = it.store.agreed_start().held_for_share_groups();
+            let held = it.store.agreed_start().held_for_readers();
             held.map_or(it.store.log().log_start(), |held| held.start)
         });
         match destination(partitions.env(), topic, self.key.partition.index) {

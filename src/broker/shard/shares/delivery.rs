@@ -251,7 +251,7 @@ impl Entry {
         let (isolation, now_us) = (self.isolation(), context.now.monotonic_us);
         let (slot, partition) = context.partitions.leading(self.key.partition).ok()?;
         // A share partition never returns to the offsets before a log start that it has seen.
-        if let Some(held) = partition.store.agreed_start().held_for_share_groups()
+        if let Some(held) = partition.store.agreed_start().held_for_readers()
             && self.window.as_ref()?.start() < held.end
         {
             return None;

@@ -216,7 +216,7 @@ impl Entry {
                         // A replica that has yet to answer may have earlier records.
                         let start = partitions
                             .by_id(entry.key.partition)
-                            .and_then(|it| it.store.agreed_start().held_for_share_groups())
+                            .and_then(|it| it.store.agreed_start().held_for_readers())
                             .filter(|held| timestamp != LATEST && start <= held.end)
                             .map_or(start, |held| held.start);
                         entry.window =

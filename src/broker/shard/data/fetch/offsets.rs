@@ -94,7 +94,7 @@ impl Readers {
         if matches!(part.timestamp, EARLIEST | 0..)
             && isolation != Isolation::Replica
             && let start = partitions.slot(slot).store.agreed_start()
-            && let Some(held) = start.held_for_consumers()
+            && let Some(held) = start.held_for_readers()
         {
             // A stopped replica may keep consumers waiting for minutes. They do that in their fetches, so that tools work.
             let result = match part.timestamp == EARLIEST && !start.is_asking_running_replicas() {
