@@ -124,6 +124,15 @@ impl<'a> Record<'a> {
     }
 }
 
+/// The number of records whose latency, in seconds, lies in the band. A draw only estimates it, least well for fast records.
+pub(crate) fn sampled(cohorts: &[Cohort], band: &RangeInclusive<f64>) -> f64 {
+    let records = cohorts.iter().map(|cohort| {
+        let (indexes, _) = cohort.records_in(band);
+        f64::from(cohort.weight) * (indexes.end - indexes.start)
+    });
+    records.sum()
+}
+
 /// Draws from the records whose latency, in seconds, lies in the band. Each comes with the number that it stands for.
 ///
 /// The draw is systematic, and in proportion to the time in flight, so that a few very slow records are not missed.

@@ -13,7 +13,7 @@ pub(crate) use blame::{Cause, Evidence, Explanation, LongestStage, Share};
 pub(crate) use brokers::BrokerSecond;
 pub(crate) use brokers::{BrokerHistory, Collector};
 pub(crate) use cohorts::{Cohort, Cohorts};
-pub(crate) use journey::{Leg, Record, draw};
+pub(crate) use journey::{Leg, Record, draw, sampled};
 pub(crate) use outages::Outage;
 pub(crate) use path::{ConnectionId, Path, PathStage, Place, StageTotals, Step};
 

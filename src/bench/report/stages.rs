@@ -3,7 +3,7 @@
 use super::Report;
 use super::html::escape;
 use super::tables::{Table, row};
-use crate::causes::{Cohort, Evidence, PathStage, Record, draw};
+use crate::causes::{Cohort, Evidence, PathStage, Record, draw, sampled};
 use crate::sample::Metric;
 use crate::units::{micros, percent};
 use hdrhistogram::Histogram;
@@ -44,11 +44,18 @@ struct Band {
     attributed_us: BTreeMap<PathStage, f64>,
 }
 
-/// The latencies between two quantiles, in seconds. A histogram has whole microseconds, in buckets.
+/// The latencies between two quantiles, in seconds. The sample only estimates a record's latency, so the range reaches
+/// halfway to the nearest latencies outside it. A histogram has whole microseconds, in buckets.
 pub(super) fn between(histogram: &Histogram<u64>, low: f64, high: f64) -> RangeInclusive<f64> {
     let low_us = histogram.lowest_equivalent(histogram.value_at_quantile(low));
     let high_us = histogram.value_at_quantile(high) + 1;
-    low_us as f64 / 1e6..=high_us as f64 / 1e6
+    let ends_us = || (histogram.iter_recorded()).map(|it| it.value_iterated_to() + 1);
+    let below_us = ends_us().take_while(|end| *end <= low_us).last();
+    let above_us = ends_us().find(|end| *end > high_us);
+    let above_us = above_us.map(|end| histogram.lowest_equivalent(end - 1));
+    let halfway = |a_us: u64, b_us: u64| (a_us + b_us) as f64 / 2e6;
+    below_us.map_or(0.0, |us| halfway(us, low_us))
+        ..=above_us.map_or(f64::MAX, |us| halfway(high_us, us))
 }
 
 impl Split {
@@ -60,7 +67,8 @@ impl Split {
     ) -> Split {
         let band = |low, high| {
             let range = between(histogram, low, high);
-            Band::new(&draw(metric, cohorts, &range), histogram, &range, evidence)
+            let (records, total) = (draw(metric, cohorts, &range), sampled(cohorts, &range));
+            Band::new((&records, total), histogram, &range, evidence)
         };
         Split {
             median: (MEDIAN_WIDTHS.into_iter()).find_map(|width| band(0.5 - width, 0.5 + width)),
@@ -75,20 +83,20 @@ impl Split {
 }
 
 impl Band {
+    /// `records` are drawn from `total` records.
     fn new(
-        records: &[(Record<'_>, f64)],
+        (records, total): (&[(Record<'_>, f64)], f64),
         histogram: &Histogram<u64>,
         range: &RangeInclusive<f64>,
         evidence: &Evidence<'_>,
     ) -> Option<Band> {
-        let drawn: f64 = records.iter().map(|(_, count)| count).sum();
         let (mut stages_us, mut attributed_us) = (BTreeMap::new(), BTreeMap::new());
         for (record, count) in records {
             for leg in record.legs(evidence.linger) {
-                *stages_us.entry(leg.stage).or_insert(0.0) += leg.seconds() * 1e6 * count / drawn;
+                *stages_us.entry(leg.stage).or_insert(0.0) += leg.seconds() * 1e6 * count / total;
                 evidence.attribute(record.cohort, &leg, &mut |stage, seconds| {
                     if seconds > 0.0 {
-                        *attributed_us.entry(stage).or_insert(0.0) += seconds * 1e6 * count / drawn;
+                        *attributed_us.entry(stage).or_insert(0.0) += seconds * 1e6 * count / total;
                     }
                 });
             }
@@ -102,7 +110,7 @@ impl Band {
                 count += bucket.count_at_value() as f64;
             }
         }
-        (drawn > 0.0 && count > 0.0).then(|| Band {
+        (total > 0.0 && count > 0.0).then(|| Band {
             measured_us: sum_us / count,
             stages_us,
             attributed_us,
@@ -204,4 +212,34 @@ pub(super) fn table(run: &Report) -> Table {
         push("measured", &|band| Some(band.measured_us));
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::causes::tests::{cohort, cohorts};
+
+    #[test]
+    fn stages_add_up_to_a_median_that_lies_between_fast_and_stalled_records() {
+        let fast = (0..100).map(|ms| cohort(ms..=ms, ms, &[(PathStage::Sync, 1)]));
+        let stalled = (0..100).map(|it| {
+            let due = 1000 + 10 * it;
+            cohort(due..=due, 2300, &[(PathStage::Sync, 1)])
+        });
+        let produced = Vec::from_iter(fast.chain(stalled));
+        let all = cohorts(&produced, &[]);
+        let evidence = Evidence::new(&all, &[], &[], 0.0);
+        for error_us in [-900, 0, 900] {
+            let mut histogram = Histogram::<u64>::new(3).unwrap();
+            for cohort in &produced {
+                let us = (Record::oldest(Metric::Produce, cohort).latency() * 1e6).round() as u64;
+                let error_us = if us > 1000 { error_us } else { 0 };
+                histogram += us.saturating_add_signed(error_us);
+            }
+            let split = Split::new(Metric::Produce, &histogram, &produced, &evidence);
+            let median = split.median.unwrap();
+            let ratio = median.sum_us() / median.measured_us;
+            assert!((ratio - 1.0).abs() < 0.01, "{error_us}: {ratio}");
+        }
+    }
 }
