@@ -7,7 +7,7 @@ use crate::members::until;
 use crate::records::{batch, values};
 use crate::three::{Three, partition, reassign};
 use millstream::wire::*;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// `None` if the broker closes the connection.
 fn try_produce(client: &mut Client, topic: &Topic, value: &str) -> Option<ErrorCode> {
@@ -195,15 +195,23 @@ fn a_controlled_shutdown_leaves_all_that_was_acknowledged() {
 }
 
 #[test]
-fn a_controlled_shutdown_gives_a_slow_follower_three_seconds() {
-    let (mut three, topic) = replicated_topic();
+fn a_controlled_shutdown_waits_until_a_slow_follower_cannot_be_elected() {
+    let mut three = Three::start(&["replica.lag.time.max.ms=5000"]);
+    let topic = three.topic_on("t", &[2, 3]);
     acknowledge_alone(&three, &topic);
-    let (leader, began) = (three.take(2), Instant::now());
-    leader.terminate();
-    let mut client = three.client(1);
-    until(
-        || partition(&mut client, &topic).unwrap().leader_id,
-        |id| *id == 3,
-    );
-    assert!(began.elapsed() >= Duration::from_secs(3));
+    three.take(2).stop();
+    assert_eq!(leader(&three, &topic), -1);
+    three.broker(3).resume();
+    three.start_broker(2);
+    until(|| values(&three.log(3, &topic)), |it| *it == ["alone"]);
+}
+
+#[test]
+fn a_controlled_shutdown_does_not_wait_for_a_stopped_follower() {
+    let mut three = Three::start(&["replica.lag.time.max.ms=3600000", "min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.take(3).stop();
+    let error = produce(&mut three.client(2), &topic, "uncommitted");
+    assert_eq!(error, ErrorCode::NONE);
+    three.take(2).stop();
 }

@@ -10,8 +10,8 @@
 //! - A topic is withdrawn only when no shard serves it, and all that was acknowledged for it is committed.
 //! - One announcement or review is under way at a time. Requests wait for it, so a controller that has asked for a
 //!   handover sees the withdrawal before the topic is announced again.
-//! - From the beginning of a controlled shutdown on, nothing is permitted, and the broker gives its followers time to
-//!   catch up before it asks for successors.
+//! - From the beginning of a controlled shutdown on, nothing is permitted. The broker asks for successors only when its
+//!   followers have caught up, or have had the time after which they are out of sync.
 //!
 //! The first invariant does not hold where an announcement protects nothing: under a controller that records none, and
 //! when none has been reached for so long that Kafka would have fenced this broker too. It does hold while the controllers
@@ -31,8 +31,6 @@ const HANDOVER_ROUNDS: u32 = 40;
 const HANDOVER_PAUSE_US: u64 = 25_000;
 /// A topic is served unannounced after so many sessions. The second allows for reconnecting after an outage.
 const PATIENCE_SESSIONS: u64 = 2;
-/// A shutdown waits for the followers for one session, but only so long once a controller answers, in microseconds.
-const SHUTDOWN_US: u64 = 3_000_000;
 
 /// What the announcer needs to know of its broker.
 #[derive(Clone, Copy)]
@@ -48,6 +46,8 @@ pub(super) struct Installed {
 pub(super) struct AcksAnnouncer {
     shards: u16,
     session_us: u64,
+    /// `replica.lag.time.max.ms`, in microseconds.
+    lag_us_max: u64,
     /// The latest announcement, and the topics that it stands for.
     announcement: AcksAnnouncement,
     topics: SortedSet<TopicId>,
@@ -63,7 +63,7 @@ pub(super) struct AcksAnnouncer {
 
 #[derive(Clone, Copy)]
 enum Shutdown {
-    /// It waits for the followers, at most until then, in microseconds.
+    /// It waits for the followers since then, in microseconds.
     Draining(u64),
     Drained,
 }
@@ -100,10 +100,11 @@ impl Round {
 
 impl AcksAnnouncer {
     /// The first [`AcksAnnouncer::drive`] permits nothing, and has to precede the first image.
-    pub(super) fn new(shards: u16, session_ms: u64) -> AcksAnnouncer {
+    pub(super) fn new(shards: u16, session_ms: u64, lag_ms_max: u64) -> AcksAnnouncer {
         AcksAnnouncer {
             shards,
             session_us: session_ms.saturating_mul(1000),
+            lag_us_max: lag_ms_max.saturating_mul(1000),
             announcement: AcksAnnouncement::default(),
             topics: SortedSet::new(),
             requested: SortedSet::new(),
@@ -130,14 +131,17 @@ impl AcksAnnouncer {
     /// A controller has accepted a heartbeat.
     pub(super) fn on_heartbeat(&mut self, now: Now) {
         self.answered_us = now.monotonic_us;
-        if let Some(Shutdown::Draining(until_us)) = &mut self.shutdown {
-            *until_us = (now.monotonic_us + SHUTDOWN_US).min(*until_us);
-        }
     }
 
     pub(super) fn begin_shutdown(&mut self, now: Now) {
-        let until_us = now.monotonic_us.saturating_add(self.session_us);
-        self.shutdown.get_or_insert(Shutdown::Draining(until_us));
+        (self.shutdown).get_or_insert(Shutdown::Draining(now.monotonic_us));
+    }
+
+    /// When a shutdown gives up on the followers, in microseconds: a session after they are due to leave the ISR. Without a
+    /// controller, this broker's own session ends before that.
+    fn shutdown_deadline_us(&self, since_us: u64) -> u64 {
+        let lagged_us = since_us.saturating_add(self.lag_us_max);
+        (self.answered_us.clamp(since_us, lagged_us)).saturating_add(self.session_us)
     }
 
     /// Whether a controlled shutdown still waits for records that were acknowledged before their commit.
@@ -168,7 +172,10 @@ impl AcksAnnouncer {
         };
         match self.shutdown {
             None => due_us,
-            Some(Shutdown::Draining(until_us)) => Some(due_us.unwrap_or(until_us).min(until_us)),
+            Some(Shutdown::Draining(since_us)) => {
+                let until_us = self.shutdown_deadline_us(since_us);
+                Some(due_us.unwrap_or(until_us).min(until_us))
+            }
             Some(Shutdown::Drained) => None,
         }
     }
@@ -181,7 +188,8 @@ impl AcksAnnouncer {
     /// Goes on as far as it can. Returns whether there is news for a heartbeat.
     pub(super) fn drive(&mut self, now: Now, installed: Installed, out: &mut Outbox) -> bool {
         match self.shutdown {
-            Some(Shutdown::Draining(until_us)) => {
+            Some(Shutdown::Draining(since_us)) => {
+                let until_us = self.shutdown_deadline_us(since_us);
                 let is_reviewed =
                     matches!(&self.stage, Stage::Reviewing(round) if round.missing == 0);
                 let is_over =
@@ -204,14 +212,14 @@ impl AcksAnnouncer {
         self.is_recorded && self.announcement.version > version
     }
 
-    /// Reviews the shards for a shutdown. Returns whether all that they have acknowledged is committed.
+    /// Reviews the shards for a shutdown. Returns whether no follower is left to wait for.
     fn drain(&mut self, now_us: u64, installed: Installed, out: &mut Outbox) -> bool {
         match &self.stage {
             _ if self.topics.is_empty() => return true,
             Stage::Reviewing(round) if round.missing > 0 => {}
             Stage::Reviewing(round) if round.is_drained(installed) => return true,
             Stage::Reviewing(round) if now_us < round.next_us => {}
-            _ => self.begin_round(now_us, (Review::Handover, 1), installed, out),
+            _ => self.begin_round(now_us, (Review::Shutdown, 1), installed, out),
         }
         false
     }

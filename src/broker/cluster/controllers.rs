@@ -87,7 +87,11 @@ impl Controllers {
             node: config.node_id,
             log_reports: LogReports::default(),
             load: LoadReporter::default(),
-            acks: AcksAnnouncer::new(config.shards, config.replication.session_timeout_ms),
+            acks: AcksAnnouncer::new(
+                config.shards,
+                config.replication.session_timeout_ms,
+                config.replication.lag_ms_max,
+            ),
             roll_call: RollCall::default(),
             is_extended: link.remote().is_none(),
             intervals_ms: (

@@ -17,13 +17,15 @@ pub(crate) enum AcksMail {
     Reviewed(Vec<TopicId>),
 }
 
-/// Which topics a shard still needs. Those with acknowledged records that are not committed always count.
+/// Which topics a shard still needs, given those with acknowledged records that are not committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Review {
     /// Also those that have had a produce with `acks=1` since the last review.
     Idle,
     /// No others. Until the next permission, `acks=1` waits for replication in all topics.
     Handover,
+    /// Like a handover, but only those whose records a follower can still fetch.
+    Shutdown,
 }
 
 impl AcksMail {

@@ -742,6 +742,12 @@ impl Leadership {
         followers.is_some_and(|it| it.isr_count + it.adding_count < it.all.len() + 1)
     }
 
+    /// Whether a follower that runs, or that the high watermark waits for, lacks records before that offset.
+    pub fn has_follower_before(&self, offset: Offset) -> bool {
+        let mut followers = self.followers.iter().flat_map(|it| &it.all);
+        followers.any(|it| (it.active || it.counts_for_commit()) && it.end < offset)
+    }
+
     /// What has become of changes since this was last asked.
     pub fn take_changes(&mut self) -> InSyncChanges {
         let followers = self.followers.as_deref_mut();

@@ -22,7 +22,7 @@ struct Broker {
 impl Broker {
     fn new() -> Broker {
         Broker {
-            announcer: AcksAnnouncer::new(1, 9000),
+            announcer: AcksAnnouncer::new(1, 9000, 30_000),
             now_us: 0,
             installed: Installed {
                 version: 0,
@@ -149,19 +149,21 @@ fn handover_withdraws_what_is_replicated_within_a_second_before_announcing_it_ag
 }
 
 #[test]
-fn shutdown_waits_for_the_followers_for_a_session_or_briefly_once_a_controller_answers() {
-    for (answered_us, caught_up_us, expected_us) in [
-        (None, 0, 0),
-        (None, 5 * SECOND_US, 5 * SECOND_US),
-        (None, u64::MAX, 9 * SECOND_US),
-        (Some(2 * SECOND_US), u64::MAX, 5 * SECOND_US),
+fn shutdown_waits_for_the_followers_until_they_are_out_of_sync_or_its_own_session_ends() {
+    for (answered_until_us, caught_up_us, expected_us) in [
+        (0, 0, 0),
+        (0, 5 * SECOND_US, 5 * SECOND_US),
+        (0, u64::MAX, 9 * SECOND_US),
+        (2 * SECOND_US, u64::MAX, 11 * SECOND_US),
+        (u64::MAX, 29 * SECOND_US, 29 * SECOND_US),
+        (u64::MAX, u64::MAX, 39 * SECOND_US),
     ] {
         let mut broker = Broker::serving(&[A]);
         broker.announcer.begin_shutdown(at_us(0));
         broker.needed = Vec::from_iter((caught_up_us > 0).then_some(A));
         broker.request(B);
         while broker.announcer.is_draining() {
-            if answered_us == Some(broker.now_us) {
+            if broker.now_us <= answered_until_us {
                 broker.announcer.on_heartbeat(at_us(broker.now_us));
             }
             if broker.announcer.poll_timeout() >= Some(caught_up_us) {

@@ -111,6 +111,12 @@ impl Worker {
             out,
         };
         act(&mut self.cluster, &mut self.shard, &mut context);
+        // The controllers' time begins when the followers have had theirs.
+        if self.cluster.awaits_followers()
+            && let Some(until_us) = &mut self.leave_until_us
+        {
+            *until_us = now.monotonic_us + LEAVE_US_MAX;
+        }
         match self.cluster.phase() {
             _ if self.stop_asked => {}
             _ if self

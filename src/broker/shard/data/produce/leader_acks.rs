@@ -3,8 +3,8 @@
 //! comes first. `acks=0` has no answer, but announces its topic too.
 
 use crate::mail::{AcksMail, Outbox, Review};
-use crate::shard::data::Partition;
 use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
+use crate::shard::data::{Leadership, Partition};
 use crate::sorted::SortedSet;
 use crate::types::{Now, Offset, ShardId, TopicId};
 use std::sync::Arc;
@@ -118,8 +118,17 @@ impl Partitions {
     fn review_announced_topics(&mut self, kind: Review) -> SortedSet<TopicId> {
         let mut needed = SortedSet::new();
         for partition in self.slots.iter_mut().flatten() {
-            let is_used = kind == Review::Idle && partition.leader_acks.appended_end.is_some();
-            if is_used || partition.has_uncommitted_acks() {
+            let is_uncommitted = partition.has_uncommitted_acks();
+            let is_needed = match kind {
+                Review::Idle => is_uncommitted || partition.leader_acks.appended_end.is_some(),
+                Review::Handover => is_uncommitted,
+                Review::Shutdown => {
+                    let end = partition.acknowledged_end();
+                    is_uncommitted
+                        && matches!(&partition.leadership, Leadership::Leading(it) if it.has_follower_before(end))
+                }
+            };
+            if is_needed {
                 needed.insert(partition.id.topic);
             }
             let high_watermark = partition.store.log().high_watermark();
