@@ -227,12 +227,11 @@ fn with_an_authorizer_no_page_names_a_topic_or_group_to_a_stranger() {
         ("/groups", 403),
         ("/retention", 403),
     ];
-    for (path, _) in pages {
-        until(
-            || get(&broker, path, "Host: localhost").1,
-            |page| page.contains("secret-topic"),
-        );
-    }
+    let lag = "kafka_consumergroup_lag_sum{consumergroup=\"hidden-";
+    until(
+        || get(&broker, "/metrics", "Host: localhost").1,
+        |page| page.contains(lag),
+    );
     let others = [
         ("/groups?group=secret-group", 403),
         ("/", 200),
@@ -240,7 +239,8 @@ fn with_an_authorizer_no_page_names_a_topic_or_group_to_a_stranger() {
         ("/live", 200),
         ("/ready", 200),
     ];
-    for stranger in ["Host: broker.example", "X-Forwarded-For: 192.0.2.1"] {
+    // A plain reverse proxy on the broker's machine sends the second.
+    for stranger in ["Host: broker.example", "Host: 127.0.0.1"] {
         for (path, expected) in pages.into_iter().chain(others) {
             let (status, page) = get(&broker, path, stranger);
             assert!(
@@ -249,8 +249,7 @@ fn with_an_authorizer_no_page_names_a_topic_or_group_to_a_stranger() {
             );
         }
         let (_, page) = get(&broker, "/metrics", stranger);
-        assert!(page.contains("kafka_consumergroup_lag_sum{consumergroup=\"hidden-"));
-        assert!(page.contains("request=\"Produce\""));
+        assert!(page.contains(lag) && page.contains("request=\"Produce\""));
     }
 
     broker.stop();
@@ -260,10 +259,13 @@ fn with_an_authorizer_no_page_names_a_topic_or_group_to_a_stranger() {
     );
     let login = BasicAuth::new("metrics", "right").header();
     let scraper = format!("Host: broker.example\r\nAuthorization: {login}");
-    until(
-        || get(&broker, "/metrics", &scraper).1,
-        |page| page.contains("secret-topic"),
-    );
+    run_at(&broker, &["produce", "secret-topic"], b"b\n").ok();
+    for (path, _) in pages {
+        until(
+            || get(&broker, path, &scraper).1,
+            |page| page.contains("secret-topic"),
+        );
+    }
 }
 
 #[test]

@@ -114,7 +114,7 @@ pub fn get(
             "set millstream.metrics.username and millstream.metrics.password in --command-config",
         )),
         StatusCode::FORBIDDEN => Err(Failure::new(format!(
-            "the metrics listener at {address} names no topic or group to another machine"
+            "the metrics listener at {address} names no topic or group without a login"
         ))
         .advise("set millstream.metrics.password on the broker and in --command-config")),
         _ => Err(foreign()),

@@ -4,7 +4,6 @@
 //! A listener's thread moves the bytes of all connections; whatever blocks runs in a pool. A connection carries one
 //! request and has a deadline, so the number of connections bounds what peers can cost.
 
-mod audience;
 mod connections;
 pub(crate) mod password;
 mod routes;

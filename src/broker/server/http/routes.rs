@@ -1,7 +1,7 @@
 //! The routes, the probes, and the pages for Prometheus and the command line.
 
 use super::password::check_metrics_password;
-use super::{HEAD_TIMEOUT, Peer, Server, audience};
+use super::{CertifiedName, HEAD_TIMEOUT, Peer, Server};
 use crate::monitoring::Audience;
 use axum::Router;
 use axum::extract::{Request, State};
@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-const ONLY_WITH_PASSWORD: &str = "With an authorizer, other machines get only /metrics, /stats and /histograms. \
+const ONLY_WITH_PASSWORD: &str = "With an authorizer, only /metrics, /stats and /histograms are served without a login. \
     Set millstream.metrics.password for the other pages.\n";
 
 pub(super) fn router(server: Arc<Server>) -> Router {
@@ -53,7 +53,13 @@ pub async fn page(State(server): State<Arc<Server>>, request: Request) -> Respon
     if !server.wait_for_node().await {
         return plain(StatusCode::SERVICE_UNAVAILABLE);
     }
-    let audience = audience::of(&head, &server.protection);
+    // The peer's address says nothing about who asks, because a proxy connects from loopback too.
+    let is_authenticated =
+        server.protection.login.is_some() || head.extensions.get::<CertifiedName>().is_some();
+    let audience = match server.protection.has_authorizer && !is_authenticated {
+        true => Audience::Stranger,
+        false => Audience::Operator,
+    };
     let (pool, scraped) = (Handle::current(), server.clone());
     let page = run_blocking(&pool, &server.scrapes, move || {
         scraped.node.get()?.page_for(audience, &path)
