@@ -221,7 +221,7 @@ fn compact_away(three: &Three, topic: &Topic, brokers: &[usize], text: &str) {
 }
 
 #[test]
-fn tombstones_stay_until_all_replicas_are_in_the_isr() {
+fn tombstones_do_not_wait_for_a_stopped_replica_and_their_keys_do_not_return_with_it() {
     let mut three = Three::start(&EAGER_CLEANER);
     let topic = three.topic_on("t", &[1, 2, 3]);
     let mut client = three.client(1);
@@ -229,20 +229,11 @@ fn tombstones_stay_until_all_replicas_are_in_the_isr() {
     three.take(3).stop();
     wait_for_isr(&three, 2, &topic, 2);
     put(&mut client, &topic, "deleted", None);
-    // The first pass sets the tombstone's delete horizon, and any later one could remove it.
-    for _ in 0..3 {
-        put(&mut client, &topic, "filler", Some("outdated"));
-        compact_away(&three, &topic, &[1, 2], "outdated");
-    }
-    for id in [1, 2] {
-        assert!(
-            serves(&mut three.client(id), &topic, "deleted"),
-            "broker {id}"
-        );
-    }
+    compact_away(&three, &topic, &[1, 2], "deleted");
     three.start_broker(3);
     wait_for_isr(&three, 1, &topic, 3);
-    compact_away(&three, &topic, &[1, 2, 3], "deleted");
+    three.move_to(&topic, &[3]);
+    assert!(!serves(&mut three.client(3), &topic, "deleted"));
 }
 
 #[test]
@@ -276,11 +267,12 @@ fn a_deleted_key_does_not_return_with_a_restored_replica() {
 }
 
 #[test]
-fn tombstones_wait_a_week_at_most_for_a_replica() {
-    let mut three = Three::start(&EAGER_CLEANER);
+fn tombstones_wait_a_week_at_most_for_a_running_replica() {
+    let three = Three::start(&[&EAGER_CLEANER[..], &["replica.lag.time.max.ms=500"]].concat());
     let topic = three.topic_on("t", &[1, 2]);
     let mut client = three.client(1);
-    three.take(2).stop();
+    three.broker(2).pause();
+    put(&mut client, &topic, "missed", Some("value"));
     wait_for_isr(&three, 1, &topic, 1);
     for (key, days) in [("recent", 6), ("overdue", 8)] {
         // With this attribute, the base timestamp is the delete horizon.

@@ -33,7 +33,7 @@ pub struct Cleaner {
     delete_retention_ms: i64,
     /// Tombstones of the old formats, which have no delete horizon, stay from there on.
     legacy_tombstones_from: Offset,
-    /// A replica is out of sync, so tombstones and markers stay for [`TOMBSTONE_HOLD_MS`] longer.
+    /// A running replica is out of sync, so tombstones and markers stay for [`TOMBSTONE_HOLD_MS`] longer.
     keeps_tombstones: bool,
     /// The first batch that was kept because its records cannot be read, and why.
     unreadable: Option<(Offset, Fault)>,

@@ -6,8 +6,8 @@
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
 //! what the tombstone had deleted.
 //!
-//! Tombstones and transaction markers are removed only while every assigned replica is in the ISR. Compaction stays
-//! below the high watermark, so all replicas have them then.
+//! A replica that may have missed tombstones or transaction markers is copied again (`replication::recopy`). They stay while
+//! a running replica is out of sync, because its copy could otherwise never end.
 //!
 //! A wrong `cleanup.policy` costs no more than in Kafka: the first pass waits (`changed_settings`), and spares the
 //! segment that would still be active there.
@@ -22,11 +22,11 @@ use crate::limits::{
 use crate::log::CompactionRules;
 use crate::mail::{ControlMessage, Outbox, data_shards};
 use crate::mutation::{Mutation, planted};
-use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions};
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions};
 use crate::shard::integrity::Confirmations;
 use crate::shard_env::ShardEnv;
 use crate::store::CompactionMeans;
-use crate::types::{Now, Offset, PartitionId};
+use crate::types::{NodeId, Now, Offset, PartitionId};
 
 /// The passes that are under way on a shard, and when to look for the next.
 pub(crate) struct Cleaner {
@@ -231,18 +231,18 @@ impl Cleaner {
             begun_us: now.monotonic_us,
             due_us: AWAITED_US,
         });
-        let assigned = partitions.env().newest_image.partition(id.topic, id.index);
-        let is_isr_complete =
-            assigned.is_some_and(|(_, assigned)| assigned.isr.len() == assigned.replicas.len());
+        let image = &partitions.env().newest_image;
+        let is_running = |node: &NodeId| image.broker(*node).is_some_and(|it| it.is_active());
+        let is_being_copied = (image.partition(id.topic, id.index)).is_none_or(|(_, assigned)| {
+            let mut replicas = assigned.replicas.iter();
+            replicas.any(|node| !assigned.isr.contains(node) && is_running(node))
+        });
         let time = (now, partitions.env().clock.stamps_ahead_ms());
         let partition = partitions.slot(slot);
         partition.state.begin(Activity::Compaction);
-        // A leader learns of a smaller ISR before the image has it.
-        let has_shrunk = matches!(&partition.leadership, Leadership::Leading(leadership) if leadership.is_under_replicated());
-        let is_replica_missing = !is_isr_complete || has_shrunk;
         let rules = rules(partition, started_us, check_ms, now);
         let store = &mut partition.store;
-        store.keep_tombstones(is_replica_missing && !planted(Mutation::TombstoneMissed));
+        store.keep_tombstones(is_being_copied && !planted(Mutation::TombstoneMissed));
         store.start_compaction(&rules, &means, time, &mut out.operations);
     }
 
