@@ -57,6 +57,8 @@ pub(crate) struct Topics {
     kept: Vec<(String, String)>,
     /// Why a topic has failed, and when it is tried again.
     failures: BTreeMap<String, (String, Deadline)>,
+    /// Why the last attempt to follow the source's deletions has failed.
+    deletion_failure: Option<String>,
 }
 
 impl Topics {
@@ -95,10 +97,9 @@ impl Topics {
             self.create(link, topics, report)?;
         }
         if is_due {
-            report
-                .problems
-                .extend(self.follow_log_starts(link, false).err());
+            self.deletion_failure = self.follow_log_starts(link, false).err();
         }
+        report.problems.extend(self.deletion_failure.clone());
         self.report_undescribed(link, report);
         report.notes.extend(under_replicated(link));
         report.notes.extend(self.kept.drain(..).map(|(topic, key)| {
