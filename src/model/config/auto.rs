@@ -67,6 +67,11 @@ impl Property {
         self.auto_behaviour().map(|_| AUTO).or(self.default)
     }
 
+    /// Whether setting this normalised value is the same as leaving the property unset.
+    pub(super) fn is_default(&self, value: &str) -> bool {
+        self.shown_default() == Some(value)
+    }
+
     /// Whether `value` is `auto`, and stands for no value of this property.
     pub fn is_auto(&self, value: &str) -> bool {
         value.trim() == AUTO && self.auto_behaviour().is_some()

@@ -243,7 +243,7 @@ impl Settings {
                 property: Some(name.clone()),
                 reason: refusal.to_user(property, value),
             })?;
-            let is_default = Some(value.as_str()) == property.shown_default();
+            let is_default = property.is_default(value);
             if is_default {
                 self.defaults.insert(name.clone());
             }

@@ -169,8 +169,9 @@ impl BrokerConfig {
 
     /// Whether the file or `--override` sets the property to something other than its default.
     pub fn is_set(&self, name: &str) -> bool {
-        let default = || super::broker_property(name)?.shown_default();
-        (self.set.get(name)).is_some_and(|value| Some(value.as_str()) != default())
+        let is_default =
+            |value| super::broker_property(name).is_some_and(|it| it.is_default(value));
+        self.set.get(name).is_some_and(|value| !is_default(value))
     }
 
     /// The only bootstrap server of a controller without static voters, if it is a name that others may share.
