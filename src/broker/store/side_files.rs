@@ -15,6 +15,7 @@
 //! | `millstream.quorum.end` | Still valid: it is a lower bound for the journal of one member id |
 //! | `*.remote-delete` | Names a deleted topic's id, and is dropped if the metadata has that id |
 //! | `millstream.scrub` | Still valid: it only schedules the next scrub |
+//! | `millstream.clock` | Still valid: that time counts as time in which the broker was stopped |
 //! | `millstream.events` | Still valid: it only lacks the events of that time |
 //! | `millstream.reserve` | Empty |
 

@@ -2,7 +2,7 @@
 //!
 //! A partition on the move has its old and its new replicas together, the new ones first. When the new ones
 //! are in sync, an AlterPartition of the leader ends the move ([`super::in_sync`]), or else the handover of a leader
-//! that it removes ([`super::leaders`]). A move that is called off drops the replicas that it added; one that is
+//! that it removes ([`super::leaders`]). A move that is cancelled drops the replicas that it added; one that is
 //! replaced keeps those that both moves want.
 
 use super::support::{check_stores, is_tiered};

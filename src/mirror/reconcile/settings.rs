@@ -35,8 +35,8 @@ pub fn is_creatable(definition: &MirrorDefinition, source: Option<&Described>) -
         || Bug::UnknownSettingsGuessed.is_planted()
 }
 
-/// Whether a topic with the settings `own` deletes the records before the source's log start. Nobody can tell DeleteRecords
-/// from retention there, so a topic that is to keep more than its source does not. Nor does a failback, whose source may
+/// Whether a topic with the settings `own` deletes the records before the source's log start. DeleteRecords looks like
+/// retention there, so a topic that is to keep more than its source does not. Nor does a failback, whose source may
 /// never have had this cluster's older records.
 pub fn follows_log_start(
     definition: &MirrorDefinition,

@@ -491,7 +491,7 @@ fn settings(plan: &Plan, random: &mut Random) -> Settings {
         ),
         ("initial.broker.registration.timeout.ms", 600_000),
         ("unclean.leader.election.interval.ms", 2_000),
-        // Nobody restores files here, so the loss of synced records that no replica has is accepted in advance.
+        // The simulation restores no files, so the loss of synced records that no replica has is accepted in advance.
         ("millstream.unclean.recovery.timeout.ms", 300_000),
         ("offsets.topic.num.partitions", 1),
         ("offsets.topic.replication.factor", REPLICAS_MAX),
