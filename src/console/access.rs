@@ -39,14 +39,12 @@ const ATTEMPTS_MAX: u32 = 10;
 const ATTEMPT_WINDOW_NS: u64 = 60 * SECOND_NS;
 const ADDRESSES_MAX: usize = 1024;
 
-/// The login form.
+/// The login form. Each enabled mechanism is tried.
 #[derive(Deserialize)]
 pub struct Credentials {
     #[serde(default)]
     user: String,
     password: String,
-    /// Without one, each enabled mechanism is tried.
-    mechanism: Option<String>,
 }
 
 /// The console's configuration and its sessions.
@@ -188,14 +186,10 @@ impl Access {
                 return Err(Failure::invalid("This console has no login."));
             }
         };
-        let named = form.mechanism.as_deref();
-        let offered = mechanisms
-            .iter()
-            .filter(|mechanism| named.is_none_or(|name| name == mechanism.name()))
-            .filter_map(|mechanism| {
-                ClientConfig::with_password(*mechanism, &form.user, &form.password)
-            });
-        let mut outcome = Err(Failure::invalid("This mechanism is not enabled."));
+        let offered = mechanisms.iter().filter_map(|mechanism| {
+            ClientConfig::with_password(*mechanism, &form.user, &form.password)
+        });
+        let mut outcome = Err(Failure::invalid("No enabled mechanism takes a password."));
         for sasl in offered {
             let client = self.client(node, Some(sasl))?;
             match client.check_login() {

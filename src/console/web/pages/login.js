@@ -2,11 +2,9 @@
 
 import { call, messageOf, setToken } from "../api.js";
 import { h, render } from "../dom.js";
-import { banner, button, field, select } from "../widgets.js";
+import { banner, button, field } from "../widgets.js";
 
 /** @import {Session} from "../main.js" */
-
-const MECHANISM = "millstream.mechanism";
 
 function brand() {
   document.title = "Millstream";
@@ -24,7 +22,6 @@ export function login({ login: kind, mechanisms }, done) {
     const values = Object.fromEntries(new FormData(form));
     try {
       setToken((await call("login", values)).token);
-      localStorage.setItem(MECHANISM, String(values.mechanism ?? ""));
       done();
     } catch (error) {
       render(problem, banner("bad", messageOf(error)));
@@ -32,11 +29,10 @@ export function login({ login: kind, mechanisms }, done) {
   };
   const form = h("form", { class: "stack", onsubmit },
     brand(),
-    h("p", { class: "muted" }, kind === "user" ? "Log in as a Kafka user. Your ACLs decide what you see." : "Enter the console’s password."),
+    h("p", { class: "muted" }, kind === "user"
+      ? `Log in as a Kafka user (${mechanisms.join(", ")}). Your ACLs decide what you see.` : "Enter the console’s password."),
     kind === "user" && field("User", h("input", { name: "user", required: true, autocomplete: "username" })),
     field("Password", h("input", { name: "password", type: "password", required: true, autocomplete: "current-password" })),
-    mechanisms.length > 1 && field("Mechanism",
-      select({ name: "mechanism" }, mechanisms.map((name) => [name, name]), localStorage.getItem(MECHANISM) ?? "")),
     !isSecureContext && banner("warn", "This page is not served over HTTPS, so the password travels unencrypted."),
     problem,
     h("button", { class: "primary" }, "Log in"));
