@@ -3,11 +3,12 @@
 //! Entities are written as `user=alice`, because `--user` and `--client-id` describe the command's own connection.
 
 use crate::client::{Client, Connect, Deadline, accepted};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
 use crate::size;
 use clap::{Args, Subcommand};
 use millstream_client::internal::{ClientQuota, QuotaEntity};
+use millstream_doctor::internal::mistakes;
 use serde_json::{Map, Value, json};
 use std::time::Duration;
 
@@ -148,6 +149,9 @@ fn set(client: &mut Client, selection: Selection, out: &mut Out) -> Result<(), F
     if changes.is_empty() || changes.iter().any(|(_, value)| value.is_none()) {
         return Err(Failure::new("each quota needs a value")
             .advise("give one such as producer_byte_rate=10M"));
+    }
+    if let Some(mistake) = mistakes::in_entity(&entity) {
+        warn(mistake);
     }
     alter(client, &entity, &changes, out)
 }

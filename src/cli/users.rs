@@ -1,12 +1,13 @@
 //! `millstream users`: the cluster's SCRAM credentials. A password is salted here and never sent.
 
 use crate::client::{Client, Connect, accepted};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use crate::output::{Out, Table};
 use clap::{Args, Subcommand, ValueEnum};
 use millstream::wire::ErrorCode;
 use millstream_auth::sasl::ScramMechanism;
 use millstream_client::internal::Outcome;
+use millstream_doctor::internal::mistakes;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -115,6 +116,9 @@ fn list(client: &mut Client, mut users: Vec<String>, out: &mut Out) -> Result<()
 
 impl Set {
     fn run(self, client: &mut Client, out: &mut Out) -> Result<(), Failure> {
+        if let Some(mistake) = mistakes::in_user(&self.user) {
+            warn(mistake);
+        }
         let password = read_password(self.password_file.as_deref())?;
         let mut mechanisms = select(client, &self.user, self.mechanism)?;
         if mechanisms.is_empty() {

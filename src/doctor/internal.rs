@@ -4,6 +4,18 @@ pub use crate::finding::{Finding, Note, Report};
 pub use crate::history::{
     CauseTotal, HISTORY_SECONDS, causes, detail, fold, longest, periods, total_us,
 };
+pub use crate::maintenance::Led;
+pub use crate::open_transaction::{OpenTransaction, hides_transactions};
+
+/// What a change will delete.
+pub mod losses {
+    pub use crate::losses::{Changes, Level, of_change, of_deletion, of_truncation};
+}
+
+/// Names that would not match what their author means.
+pub mod mistakes {
+    pub use crate::mistakes::{in_any_name, in_entity, in_principal, in_resource, in_user};
+}
 
 use crate::collect::topics::{disk, topic};
 use crate::observation::{Broker, Marks, Observation};

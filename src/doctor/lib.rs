@@ -9,7 +9,11 @@ mod finding;
 mod history;
 #[doc(hidden)]
 pub mod internal;
+mod losses;
+mod maintenance;
+mod mistakes;
 mod observation;
+mod open_transaction;
 mod report;
 mod rules;
 mod text;

@@ -203,7 +203,7 @@ describe("three brokers", () => {
     await equalSoon(leads, 0);
     await tab.open("cluster");
     assert.match((await column("Brokers", "State"))[2], /maintenance/);
-    assert.deepEqual(await state(), ["Draining a broker"]);
+    assert.deepEqual(await state(), ["A broker is in maintenance"]);
     await tab.open("cluster/3");
     assert.match(await tab.text(), /in maintenance. It leads no partition/);
     await tab.shoot("maintenance");

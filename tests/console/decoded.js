@@ -141,8 +141,9 @@ test("schemas are registered, and records are produced and copied with them", as
   await tab.open("topics/orders");
   await press("Produce record");
   await field("key").fill("7");
+  assert.equal(await field("key-type").inputValue(), "");
   await field("key-type").selectOption("int64");
-  await field("value-type").selectOption("subject");
+  assert.equal(await field("value-type").inputValue(), "subject");
   await field("value-framing").selectOption("header");
   await field("value").fill(ORDERS[0].replace("9007199254740993", `"${MARKUP}"`));
   await press("Produce");

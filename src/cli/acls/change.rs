@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args};
 use millstream::metadata::Acl;
 use millstream::security::{Operation, Principal, ResourceType, host_address};
 use millstream_client::internal::AclBinding;
+use millstream_doctor::internal::mistakes;
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("principals").required(true), group = ArgGroup::new("rights").required(true).multiple(true))]
@@ -83,22 +84,14 @@ impl Bindings {
             {
                 check_applies(*operation, resource_type)?;
             }
-            if name.contains('*') && (self.prefixed || name != Acl::WILDCARD) {
-                warn(format!(
-                    "the * in '{name}' is an ordinary character; for a prefix, leave it out and give --prefixed"
-                ));
+            if let Some(mistake) = mistakes::in_resource(name, self.prefixed) {
+                warn(mistake);
             }
         }
-        for principal in self
-            .allow
-            .iter()
-            .chain(&self.deny)
-            .filter(|principal| principal.principal_type() != "User")
-        {
-            warn(format!(
-                "'{principal}' does not begin with User:, as the principals of clients do"
-            ));
-        }
+        let principals = self.allow.iter().chain(&self.deny);
+        principals
+            .filter_map(|principal| mistakes::in_principal(principal.as_str()))
+            .for_each(warn);
         Ok(())
     }
 

@@ -6,12 +6,12 @@
 
 use super::health::{Verdict, impatient_client, nodes_are};
 use super::selection::name_partitions;
-use crate::client::{Client, Connect, Deadline, Part, Snapshot, To, accepted, required, resource};
+use crate::client::{Client, Connect, Deadline, Snapshot, To, accepted, required, resource};
 use crate::failure::Failure;
 use crate::output::{Out, Table, list, plural};
 use clap::{Args, Subcommand};
-use millstream::types::NodeId;
 use millstream_client::internal::{ConfigChange, MAINTENANCE, Marks};
+use millstream_doctor::internal::Led;
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
@@ -49,15 +49,6 @@ enum Command {
         #[arg(value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
         id: i32,
     },
-}
-
-/// The partitions that a broker in maintenance leads.
-#[derive(Default)]
-struct Led {
-    /// Those that the controller has yet to move.
-    movable: Vec<Part>,
-    /// Those that no other replica can lead.
-    kept: Vec<Part>,
 }
 
 impl Maintenance {
@@ -145,7 +136,7 @@ fn enable(client: &mut Client, out: &mut Out, id: i32, force: bool) -> Result<()
     }
     let led = drain(client, out, id)?;
     if out.json {
-        return out.document(&led.document(id));
+        return out.document(&document(&led, id));
     }
     out.line(match led.kept.len() {
         0 => format!("broker {id} is in maintenance and leads no partition"),
@@ -255,7 +246,7 @@ fn show(client: &mut Client, out: &mut Out) -> Result<(), Failure> {
     let ids = snapshot.in_maintenance();
     let all = ids.iter().map(|id| (*id, Led::by(*id, &snapshot)));
     if out.json {
-        let documents: Vec<Value> = all.map(|(id, led)| led.document(id)).collect();
+        let documents: Vec<Value> = all.map(|(id, led)| document(&led, id)).collect();
         return out.document(&json!({"brokers": documents}));
     }
     if ids.is_empty() {
@@ -267,49 +258,26 @@ fn show(client: &mut Client, out: &mut Out) -> Result<(), Failure> {
             true => "-".to_owned(),
             false => name_partitions(&led.kept),
         };
-        let (state, leads) = (led.state().to_owned(), led.count().to_string());
+        let (state, leads) = (state(&led).to_owned(), led.count().to_string());
         table.row([id.to_string(), state, leads, kept]);
     }
     out.table(&table)
 }
 
-impl Led {
-    fn by(id: i32, snapshot: &Snapshot) -> Led {
-        let mut led = Led::default();
-        let partitions = snapshot.partitions();
-        for (topic, partition) in partitions.filter(|(_, it)| it.leader == Some(NodeId(id))) {
-            let part = topic.part(partition.index);
-            match partition
-                .in_sync
-                .iter()
-                .any(|id| snapshot.can_lead(partition, *id))
-            {
-                true => led.movable.push(part),
-                false => led.kept.push(part),
-            }
-        }
-        led
+fn state(led: &Led) -> &'static str {
+    match led.movable.is_empty() {
+        true => "drained",
+        false => "draining",
     }
+}
 
-    fn count(&self) -> usize {
-        self.movable.len() + self.kept.len()
-    }
-
-    fn state(&self) -> &'static str {
-        match self.movable.is_empty() {
-            true => "drained",
-            false => "draining",
-        }
-    }
-
-    fn document(&self, id: i32) -> Value {
-        let kept = self.kept.iter();
-        let kept = kept.map(|(topic, index)| json!({"topic": topic, "partition": index}));
-        json!({
-            "broker": id,
-            "state": self.state(),
-            "leads": self.count(),
-            "cannot_move": Value::from_iter(kept),
-        })
-    }
+fn document(led: &Led, id: i32) -> Value {
+    let kept = led.kept.iter();
+    let kept = kept.map(|(topic, index)| json!({"topic": topic, "partition": index}));
+    json!({
+        "broker": id,
+        "state": state(led),
+        "leads": led.count(),
+        "cannot_move": Value::from_iter(kept),
+    })
 }

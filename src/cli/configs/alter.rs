@@ -7,10 +7,11 @@ use crate::key_value;
 use crate::output::Out;
 use crate::size;
 use crate::topics::guard::Guard;
-use crate::topics::losses::{Level, announce_change};
+use crate::topics::losses::announce;
 use clap::Args;
 use millstream::internal::unknown_own_property;
 use millstream_client::internal::{ConfigChange, ConfigDetails, InternalTopic};
+use millstream_doctor::internal::losses::{self, Level};
 use serde_json::json;
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
@@ -70,12 +71,15 @@ impl Alter {
         let mut done = Vec::new();
         for name in &self.name {
             let (to, changes) = (self.kind.home(name)?, self.changes());
+            let warn_of = |level, topic| {
+                announce(connect, |client| {
+                    losses::of_change(client, (level, to), topic, &changes)
+                });
+            };
             match self.kind {
-                Kind::Topic => announce_change(connect, (Level::Topic, to), Some(name), &changes),
-                Kind::Broker if name == ALL_BROKERS => {
-                    announce_change(connect, (Level::AllBrokers, to), None, &changes);
-                }
-                Kind::Broker => announce_change(connect, (Level::Broker, to), None, &changes),
+                Kind::Topic => warn_of(Level::Topic, Some(name.as_str())),
+                Kind::Broker if name == ALL_BROKERS => warn_of(Level::AllBrokers, None),
+                Kind::Broker => warn_of(Level::Broker, None),
                 Kind::BrokerLogger | Kind::ClientMetrics | Kind::Group => {}
             }
             let (kind, wire_name) = (self.kind.wire(), self.kind.wire_name(name));

@@ -2,7 +2,7 @@
 
 use super::change::refused;
 use super::guard::Guard;
-use super::losses::announce_truncation;
+use super::losses::announce;
 use crate::client::{At, Client, Connect, Partitions, To, group_by, is_stale};
 use crate::failure::Failure;
 use crate::output::{Out, Table, counted};
@@ -11,6 +11,7 @@ use millstream::sorted::SortedMap;
 use millstream::types::Offset;
 use millstream::wire::ErrorCode;
 use millstream_client::internal::InternalTopic;
+use millstream_doctor::internal::losses;
 use serde_json::{Value, json};
 
 /// Adds partitions to topics, which can change the partition that a key maps to.
@@ -109,7 +110,9 @@ impl DeleteRecords {
             Before::Offset(offset) => Some(offset),
             Before::End => None,
         };
-        announce_truncation(connect, (&topic, &left), before);
+        announce(connect, |client| {
+            losses::of_truncation(client, (&topic, &left), before)
+        });
         let mut starts = SortedMap::new();
         let mut attempts = 0;
         while !left.is_empty() {

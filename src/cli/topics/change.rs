@@ -2,7 +2,7 @@
 
 use super::Names;
 use super::guard::Guard;
-use super::losses::announce_deletion;
+use super::losses::announce;
 use crate::client::{Client, Connect};
 use crate::failure::Failure;
 use crate::output::{Out, known, known_json};
@@ -11,6 +11,7 @@ use clap::Args;
 use millstream::wire::ErrorCode;
 use millstream_client::admin::NewTopic;
 use millstream_client::internal::Outcome;
+use millstream_doctor::internal::losses;
 use serde_json::json;
 
 /// Creates topics.
@@ -127,7 +128,8 @@ impl Delete {
         if names.is_empty() {
             return Out::new(connect.json).conclude(|| json!({ "topics": [] }), failures);
         }
-        announce_deletion(connect, &names);
+        let doomed = Vec::from_iter(names.iter().map(AsRef::<str>::as_ref));
+        announce(connect, |client| losses::of_deletion(client, &doomed));
         let results = client.delete_topics(&names)?;
         let deleted = results.iter().filter(|(_, result)| result.code.is_none());
         let (names, ids): (Vec<&str>, Vec<_>) =

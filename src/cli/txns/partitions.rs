@@ -5,45 +5,9 @@ use super::retry;
 use crate::client::{Client, Partitions};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
-use millstream::types::Timestamp;
 use millstream::wire::{DescribedProducer, ErrorCode};
-use millstream_client::internal::{Transaction, TransactionFilter};
-
-/// A producer's records in one partition that no marker follows.
-pub(super) struct OpenTransaction {
-    pub(super) topic: String,
-    pub(super) partition: i32,
-    pub(super) producer: DescribedProducer,
-    /// The transactional id that has the producer id.
-    pub(super) owner: Option<Transaction>,
-    /// It has no owner, but that may be among the ids of a coordinator which is offline.
-    pub(super) is_unknown: bool,
-}
-
-impl OpenTransaction {
-    /// The transaction whose coordinator will write the marker. Without one, this transaction is hanging.
-    pub(super) fn coordinated(&self) -> Option<&Transaction> {
-        self.owner.as_ref().filter(|owner| {
-            owner.open_since().is_some() && owner.includes(&self.topic, self.partition)
-        })
-    }
-
-    pub(super) fn state(&self) -> &str {
-        let uncoordinated = if self.is_unknown {
-            "Unknown"
-        } else {
-            "Hanging"
-        };
-        self.coordinated()
-            .map_or(uncoordinated, |transaction| &transaction.state)
-    }
-
-    /// When it started or, if it is hanging, the timestamp of its last record.
-    pub(super) fn since(&self) -> Timestamp {
-        let started = self.coordinated().and_then(Transaction::open_since);
-        started.unwrap_or(Timestamp(self.producer.last_timestamp))
-    }
-}
+use millstream_client::internal::TransactionFilter;
+use millstream_doctor::internal::OpenTransaction;
 
 /// The open transactions of a topic or of one of its partitions, by partition and start offset.
 pub(super) fn open_transactions(
@@ -71,18 +35,13 @@ pub(super) fn open_transactions(
     let open = producers
         .into_iter()
         .filter(|(key, _)| still_open.contains_key(key))
-        .map(|((partition, _), producer)| OpenTransaction {
-            topic: topic.to_owned(),
-            partition,
-            is_unknown: is_incomplete
-                && owners
-                    .iter()
-                    .all(|owner| owner.producer_id != producer.producer_id),
-            owner: owners
-                .iter()
-                .find(|owner| owner.producer_id == producer.producer_id)
-                .cloned(),
-            producer,
+        .map(|((partition, _), producer)| {
+            OpenTransaction::new(
+                (topic.to_owned(), partition),
+                producer,
+                &owners,
+                is_incomplete,
+            )
         });
     Ok(open.collect())
 }

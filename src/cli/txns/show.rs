@@ -1,7 +1,7 @@
 //! `txns list` and `txns describe`.
 
 use super::coordinators;
-use super::partitions::{OpenTransaction, open_transactions};
+use super::partitions::open_transactions;
 use crate::client::{At, Client, Connect};
 use crate::failure::Failure;
 use crate::groups::{parts_json, parts_text};
@@ -9,6 +9,7 @@ use crate::output::{Out, Table, known_json};
 use crate::time;
 use clap::{ArgGroup, Args};
 use millstream_client::internal::{OPEN_STATES, Transaction, TransactionFilter};
+use millstream_doctor::internal::OpenTransaction;
 use serde_json::{Value, json};
 
 /// Lists the transactional ids of all brokers.

@@ -1,10 +1,11 @@
 //! ACLs: the list, and adding and deleting bindings.
 
-use super::{Context, Failure, Output, Paged, Result, confirm, parse};
+use super::{Context, Failure, Output, Paging, Result, confirm, parse, refuse};
 use millstream::metadata::Acl;
 use millstream::security::{Operation, Principal, ResourceType, host_address};
 use millstream::wire::ErrorCode;
 use millstream_client::internal::AclBinding;
+use millstream_doctor::internal::mistakes;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::fmt;
@@ -29,7 +30,19 @@ struct Rule {
 }
 
 pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
-    let Paged { paging } = parse(body)?;
+    #[derive(Deserialize)]
+    struct Request {
+        #[serde(default)]
+        paging: Paging,
+        /// Only the ACLs that affect this user.
+        user: Option<String>,
+    }
+
+    let Request { paging, user } = parse(body)?;
+    let affects_user = |acl: &&AclBinding| {
+        let named = acl.principal.strip_prefix("User:");
+        user.is_none() || named == user.as_deref() || named == Some(Acl::WILDCARD)
+    };
     let client = &context.viewer.client;
     let described = client.query_own(|admin| admin.describe_acls(None))?;
     let is_enforced = described.code != ErrorCode::SECURITY_DISABLED;
@@ -39,6 +52,7 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
     };
     let mut acls: Vec<_> = acls
         .iter()
+        .filter(affects_user)
         .filter(|acl| paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
         .collect();
     acls.sort_by_key(|&acl| {
@@ -144,12 +158,11 @@ impl Rule {
                 "The host must be *, an IP address or a range. ACLs never match host names.";
             self.host = host_address(self.host.parse().map_err(|_| Failure::invalid(message))?);
         }
-        if self.pattern == "Prefixed" && self.resource.ends_with('*') {
-            return Err(Failure::invalid(
-                "In a prefix, * is an ordinary character. Leave it out.",
-            ));
-        }
-        Ok(())
+        refuse(mistakes::in_principal(&self.principal))?;
+        refuse(mistakes::in_resource(
+            &self.resource,
+            self.pattern == "Prefixed",
+        ))
     }
 }
 

@@ -14,9 +14,12 @@ use millstream_client::internal::{
     AdminClient, Availability, Degraded, LogDir, MIN_ISR, Snapshot, TopicGroup, address,
     group_by_topic, present,
 };
-use millstream_doctor::internal::{HISTORY_SECONDS, imbalances};
+use millstream_doctor::internal::{HISTORY_SECONDS, Led, imbalances};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+
+/// Partitions that a sentence names.
+const NAMED_MAX: usize = 5;
 
 pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let mut view = context.view(None)?;
@@ -42,6 +45,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let brokers = cluster.brokers.iter().map(|broker| {
         let node = broker.broker_id;
         let counts = counts.get(&node).copied().unwrap_or_default();
+        let kept = Led::by(node, snapshot).kept;
         let extended = present(snapshot.diagnostics.get(&node));
         let diagnostics = diagnostics.get(&node);
         let shards = diagnostics.map(|broker| &broker.shards);
@@ -66,6 +70,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
                 "corrupt_ranges": it.corrupt.len(),
             })),
             "leaders": counts.leaders,
+            "cannot_move": { "count": kept.len(), "first": kept[..kept.len().min(NAMED_MAX)] },
             "replicas": counts.replicas,
             "out_of_sync": counts.out_of_sync,
             "disks": dirs.map(|dir| disk(dir, diagnostics)).collect::<Value>(),

@@ -15,6 +15,7 @@ mod export;
 mod groups;
 mod history;
 mod mirrors;
+mod previews;
 mod produce;
 mod quotas;
 mod records;
@@ -68,6 +69,7 @@ const CALLS: &[(&str, Kind, Handler)] = &[
     ("export", Kind::Scan, export::export),
     ("subjects", Kind::Read, schemas::list),
     ("subject", Kind::Read, schemas::describe),
+    ("topic-subjects", Kind::Read, schemas::of_topic),
     ("groups", Kind::Read, groups::list),
     ("group", Kind::Read, groups::describe),
     ("transactions", Kind::Read, transactions::list),
@@ -80,6 +82,7 @@ const CALLS: &[(&str, Kind, Handler)] = &[
     ("doctor", Kind::Read, doctor::examine),
     ("create-topic", Kind::Change, changes::create_topic),
     ("add-partitions", Kind::Change, changes::add_partitions),
+    ("preview-setting", Kind::Read, previews::setting),
     ("alter-setting", Kind::Change, changes::alter_setting),
     ("produce", Kind::Change, produce::produce),
     ("register-schema", Kind::Change, schemas::register),
@@ -152,6 +155,11 @@ impl Context {
 fn confirm(name: &str, confirmation: &str) -> Result<()> {
     let mismatch = || Failure::invalid("The confirmation does not match the name.");
     (name == confirmation).then_some(()).ok_or_else(mismatch)
+}
+
+/// Refuses a name that would not match what its author means.
+fn refuse(mistake: Option<String>) -> Result<()> {
+    mistake.map_or(Ok(()), |it| Err(Failure::invalid(it)))
 }
 
 /// The body of a response.

@@ -1,7 +1,8 @@
 //! Client quotas: the list, and setting and removing those of one entity.
 
-use super::{Context, Failure, Output, Paged, Result, confirm, parse};
+use super::{Context, Failure, Output, Paged, Result, confirm, parse, refuse};
 use millstream_client::internal::{AdminClient, ClientQuota, QuotaEntity};
+use millstream_doctor::internal::mistakes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -32,6 +33,7 @@ pub fn set(context: &Context, body: &[u8]) -> Result<Output> {
     if values.values().all(Option::is_none) {
         return Err(Failure::invalid("Set at least one limit."));
     }
+    refuse(mistakes::in_entity(&entity))?;
     alter(context, &entity, &Vec::from_iter(values))
 }
 

@@ -2,10 +2,11 @@
 //!
 //! A registry at a URL is not shown, because the console's login there is not the viewer's.
 
-use super::{Context, Failure, Output, Paged, Result, parse};
+use super::{Context, Failure, Output, Paged, Result, parse, refuse};
 use crate::kafka::records::catalog;
 use axum::http::StatusCode;
-use millstream_schemas::{Catalog, RestError, indented};
+use millstream_doctor::internal::mistakes;
+use millstream_schemas::{Catalog, RestError, Side, indented};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -93,6 +94,23 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     )
 }
 
+/// Whether the keys and the values of a topic have a subject, in whichever registry the console uses.
+pub fn of_topic(context: &Context, body: &[u8]) -> Result<Output> {
+    #[derive(Deserialize)]
+    struct Request {
+        topic: String,
+    }
+
+    let Request { topic } = parse(body)?;
+    context.view(Some(&[&topic]))?.topic(&topic)?;
+    let registry = context.server.access.settings.registry.clone();
+    let mut catalog = catalog(&context.viewer.client, registry);
+    let [key, value] =
+        [Side::Key, Side::Value].map(|side| catalog.has_subject(side.subject(&topic)));
+    let outage = key.as_ref().and(value.as_ref()).err();
+    Ok(json!({ "key": key == Ok(true), "value": value == Ok(true), "outage": outage }).into())
+}
+
 /// The registry applies the viewer's ACLs and the subject's compatibility level. It adds no version for a schema that the
 /// subject has, so the request may be repeated.
 pub fn register(context: &Context, body: &[u8]) -> Result<Output> {
@@ -119,6 +137,15 @@ pub fn register(context: &Context, body: &[u8]) -> Result<Output> {
         return Err(Failure::invalid("The subject's name is not valid."));
     }
     let mut registry = own_registry(context).ok_or_else(registry_off)?;
+    if let Some(mistake) = mistakes::in_any_name(subject) {
+        // A subject that has such a name may get new versions.
+        refuse(
+            registry
+                .versions(subject, false)
+                .is_err()
+                .then_some(mistake),
+        )?;
+    }
     let schema = json!({
         "schemaType": request.schema_type,
         "schema": request.schema,

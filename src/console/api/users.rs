@@ -1,9 +1,10 @@
 //! SCRAM users: the list, and creating, changing and deleting their credentials.
 
-use super::{Context, Failure, Output, Paged, Result, confirm, parse};
+use super::{Context, Failure, Output, Paged, Result, confirm, parse, refuse};
 use millstream::wire::ErrorCode;
 use millstream_auth::sasl::ScramMechanism;
 use millstream_client::internal::AdminClient;
+use millstream_doctor::internal::mistakes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -41,6 +42,7 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
 /// With both mechanisms, as `millstream users set` does.
 pub fn create(context: &Context, body: &[u8]) -> Result<Output> {
     let request: Password = parse(body)?;
+    refuse(mistakes::in_user(&request.user))?;
     let mut admin = context.admin();
     if !credentials(&mut admin, &request.user)?.is_empty() {
         return Err(Failure::invalid("This user exists already."));

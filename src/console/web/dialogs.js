@@ -1,9 +1,10 @@
-// The forms that change something. Each is a modal dialog, which keeps the focus and closes on Escape.
+// The forms that change something. Each is a modal dialog, which keeps the focus and closes on Escape. Once it is
+// submitted, it stays open until it has the result, because the change can no longer be called off.
 
 import { call, messageOf } from "./api.js";
 import { h, render } from "./dom.js";
-import { bytes, count, plural } from "./format.js";
-import { banner, button, field, hrefOf, select, table } from "./widgets.js";
+import { bytes, count, durationInWords, plural, sentence } from "./format.js";
+import { banner, button, field, hrefOf, select, table, withCode } from "./widgets.js";
 
 /** @import {Child} from "./dom.js" */
 /** @import {Page} from "./main.js" */
@@ -20,22 +21,31 @@ const PREVIEW_ROWS_MAX = 500;
  */
 export function open(title, verb, content, submit, kind = "primary") {
   const problem = h("div");
-  let isBusy = false;
+  const [cancel, proceed] = [button("Cancel", () => dialog.close()), h("button", { class: kind, disabled: !submit }, verb)];
+  const setBusy = (/** @type {boolean} */ isBusy) => {
+    form.ariaBusy = proceed.ariaDisabled = String(isBusy);
+    cancel.toggleAttribute("disabled", isBusy);
+    dialog.setAttribute("closedby", isBusy ? "none" : "closerequest");
+  };
   const onsubmit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    if (isBusy || !submit) return;
-    isBusy = true;
+    if (form.ariaBusy === "true" || !submit) return;
+    setBusy(true);
+    render(problem, h("p", { class: "running muted", role: "status" }, "Waiting for the cluster…"));
     try {
       const confirmation = await submit(/** @type {Values} */ (Object.fromEntries(new FormData(form))));
       dialog.close();
       if (confirmation) toast(confirmation);
     } catch (error) {
-      render(problem, banner("bad", messageOf(error)));
+      // Leaving the page closes the dialog.
+      if (dialog.open) render(problem, banner("bad", messageOf(error)));
+      else toast(`${title}: ${messageOf(error)}`);
     }
-    isBusy = false;
+    setBusy(false);
   };
-  const form = h("form", { class: "stack", onsubmit, oninput: () => render(problem) }, h("h2", {}, title), content, problem,
-    h("div", { class: "actions" }, button("Cancel", () => dialog.close()), h("button", { class: kind, disabled: !submit }, verb)));
+  const oninput = () => form.ariaBusy === "true" || render(problem);
+  /** @type {HTMLFormElement} */
+  const form = h("form", { class: "stack", onsubmit, oninput }, h("h2", {}, title), content, problem, h("div", { class: "actions" }, cancel, proceed));
   /** @type {HTMLDialogElement} */
   const dialog = h("dialog", { "aria-label": title, onclose: () => dialog.remove() }, form);
   document.body.append(dialog);
@@ -63,7 +73,7 @@ export function confirmByName(title, verb, name, content, submit) {
 }
 
 /** @param {string} text */
-function toast(text) {
+export function toast(text) {
   const element = h("div", { class: "toast", role: "status" }, text);
   document.querySelector(".toast")?.remove();
   document.body.append(element);
@@ -147,21 +157,55 @@ export function emptyTopic({ name, partitions }, done) {
 }
 
 /**
+ * The field for a setting's value. It says a duration or a size in words while it is typed.
+ * @param {string} name
+ * @param {string | null} value
+ * @param {string | null} documentation
+ */
+export function settingField(name, value, documentation) {
+  const meaning = h("output");
+  const explain = (/** @type {string} */ text) => {
+    const inWords = name.endsWith(".ms") ? durationInWords : name.endsWith(".bytes") ? bytes : null;
+    render(meaning, inWords && /^\d{1,15}$/.test(text.trim()) && h("b", {}, `That is ${inWords(Number(text))}.`));
+  };
+  explain(value ?? "");
+  const input = h("input", { name: "value", value, autocomplete: "off", oninput: (event) => explain(event.target.value) });
+  return field("Value", [input, meaning], documentation ?? "");
+}
+
+/**
+ * Changes a setting. If that deletes records, it first shows the estimate and asks.
+ * @param {Page} page
+ * @param {"alter-setting" | "alter-broker"} change
+ * @param {{name: string, value: string | null, topic?: string, broker?: number | null}} request
+ */
+export async function saveSetting(page, change, request) {
+  const save = async () => {
+    await call(change, request);
+    page.update({});
+    return `Changed ${request.name}.`;
+  };
+  /** @type {{losses: string[], warnings: string[]}} */
+  const { losses, warnings } = await call("preview-setting", request);
+  if (!losses.length && !warnings.length) return save();
+  // After the first dialog has closed and returned the focus.
+  setTimeout(() => open(`Changing ${request.name} can delete records`, "Save and delete", [
+    losses.map((loss) => banner("warn", withCode(sentence(loss)))),
+    warnings.map((warning) => banner("warn", `The estimate is incomplete. ${warning}`)),
+    h("p", { class: "muted" }, "Nothing has changed yet."),
+  ], save, "danger"));
+}
+
+/**
  * @param {Page} page
  * @param {string} topic
  * @param {{name: string, value: string | null, source: string, documentation: string | null}} setting
  */
 export function alterSetting(page, topic, { name, value, source, documentation }) {
   open(name, "Save", [
-    field("Value", h("input", { name: "value", value, autocomplete: "off" }), documentation ?? ""),
-    /^(retention\.(ms|bytes)|cleanup\.policy)$/.test(name) &&
-      h("p", {}, "A change can delete records. By default retention starts 5 minutes later, and compaction after 75 seconds. Until then you can undo it."),
+    settingField(name, value, documentation),
     source === "topic" && h("label", { class: "check" }, h("input", { type: "checkbox", name: "inherit" }), "Use the broker’s value"),
-  ], async (values) => {
-    await call("alter-setting", { topic, name, value: values.inherit ? null : values.value });
-    page.update({});
-    return `Changed ${name}.`;
-  });
+  ], (values) => saveSetting(page, "alter-setting", { topic, name, value: values.inherit ? null : values.value }));
 }
 
 /**

@@ -64,6 +64,17 @@ export function duration(ms) {
 }
 
 /**
+ * In the largest unit that fits, as 1.5 days.
+ * @param {number} ms
+ */
+export function durationInWords(ms) {
+  /** @type {[number, string][]} */
+  const units = [[1, "millisecond"], [1e3, "second"], [6e4, "minute"], [36e5, "hour"], [864e5, "day"], [31536e6, "year"]];
+  const [size, unit] = units.findLast(([size]) => ms >= size) ?? units[0];
+  return new Intl.NumberFormat("en-US", { style: "unit", unit, unitDisplay: "long", maximumFractionDigits: 2 }).format(ms / size);
+}
+
+/**
  * Local time, as 2026-01-31 12:00:00.000.
  * @param {Maybe | string} ms
  */

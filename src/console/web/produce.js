@@ -1,11 +1,11 @@
 // The dialog that produces a record: a new one, or a copy whose parts can be edited.
 
-import { call } from "./api.js";
+import { call, messageOf } from "./api.js";
 import { open, optionalNumber, pairs } from "./dialogs.js";
 import { h, render } from "./dom.js";
 import { count, plural, sentence } from "./format.js";
 import { SCALARS, editableText, isWhole } from "./payload.js";
-import { field, select } from "./widgets.js";
+import { banner, field, select } from "./widgets.js";
 
 /** @import {KafkaRecord} from "./pages/records.js" */
 /** @import {Field} from "./payload.js" */
@@ -94,13 +94,15 @@ function typeFields(side, draft, chosen) {
  * @param {() => void} done
  * @param {Copy} [copy]
  */
-export function produce(topic, partitions, done, copy) {
+export async function produce(topic, partitions, done, copy) {
   const record = copy?.record;
   if (record && (record.headers.length < record.header_count || ![record.key, record.value, ...record.headers.flat()].every(isWhole))) {
     throw new Error("This record is too large to copy here. Use millstream consume --json and millstream produce --input json.");
   }
+  /** @type {{key?: boolean, value?: boolean, outage?: string | null}} */
+  const subjects = copy ? {} : await call("topic-subjects", { topic }).catch((error) => ({ outage: messageOf(error) }));
   /** @type {Draft[]} */
-  const drafts = SIDES.map((side) => (copy ? draftOf(copy, side) : { format: "", text: "" }));
+  const drafts = SIDES.map((side) => (copy ? draftOf(copy, side) : { format: subjects[side] ? "subject" : "", text: "" }));
   // Encoding adds these headers again.
   const copied = (record?.headers ?? []).filter(([name]) => !SIDES.some((side, index) => drafts[index].format === "record" && isIdHeader(side, name)));
   const lines = headerLines(copied);
@@ -115,6 +117,7 @@ export function produce(topic, partitions, done, copy) {
   const key = typeFields("key", drafts[0], (format) => (keyInput.placeholder = format === "base64" ? "empty" : "null"));
   const value = typeFields("value", drafts[1]);
   open(record ? "Produce a copy" : "Produce a record", "Produce", [
+    subjects.outage && banner("warn", `It is unknown whether this topic has a schema. ${sentence(subjects.outage)}`),
     h("div", { class: "pair" }, field("Key", keyInput), key.type),
     key.details,
     field("Value", h("textarea", { name: "value", rows: 6, spellcheck: "false" }, drafts[1].text), "With a schema, write the value as JSON."),

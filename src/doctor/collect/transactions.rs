@@ -2,17 +2,16 @@
 
 use super::{BATCH, Collector};
 use crate::observation::{Blocker, TopicPartition, Transaction};
+use crate::open_transaction::hides_transactions;
 use crate::report::Check;
 use millstream_client::internal::{self, OPEN_STATES, Snapshot, TransactionFilter};
 use millstream_formats::types::NodeId;
-use millstream_formats::wire::{ApiKey, ErrorCode};
+use millstream_formats::wire::ApiKey;
 use std::collections::BTreeMap;
 
 const CHECKS: &[Check] = &[Check::BlockingTransaction];
 
 const STATE_TOPIC: &str = "__transaction_state";
-/// A transactional id that only a user with rights on all of them may describe.
-const UNUSED_ID: &str = "any transactional id";
 
 /// Open transactions by producer id.
 type Open = BTreeMap<i64, internal::Transaction>;
@@ -76,10 +75,8 @@ impl Collector<'_> {
             self.skip(CHECKS, format!("a partition of {STATE_TOPIC} is offline"));
             return false;
         }
-        let is_denied = self.ask(None, ApiKey::DESCRIBE_TRANSACTIONS, CHECKS, |client, to| {
-            let mut described = client.describe_transactions(to, &[UNUSED_ID])?.into_iter();
-            Ok(described.any(|it| it.code == ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED))
-        });
+        let api = ApiKey::DESCRIBE_TRANSACTIONS;
+        let is_denied = self.ask(None, api, CHECKS, hides_transactions);
         if is_denied == Some(true) {
             let reason =
                 "an open transaction is unknown; it needs Describe on all transactional ids";

@@ -224,6 +224,17 @@ impl<'a> Catalog<'a> {
         }
     }
 
+    /// Whether the subject has a usable schema.
+    ///
+    /// # Errors
+    /// Why the registry cannot be asked.
+    pub fn has_subject(&mut self, subject: String) -> Result<bool, String> {
+        match self.find(&Selector::Subject(subject, None)) {
+            Err(LookupError::Unavailable(reason)) => Err(reason),
+            found => Ok(found.is_ok()),
+        }
+    }
+
     /// The schema that a record names. Unknown ids stop the lookups for a while, but only for that side of that topic.
     pub(crate) fn named_by(
         &mut self,

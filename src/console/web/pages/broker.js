@@ -1,7 +1,7 @@
 // One broker: its state, throughput, log directories, events and settings.
 
 import { ApiError, call, messageOf } from "../api.js";
-import { open } from "../dialogs.js";
+import { open, saveSetting, settingField } from "../dialogs.js";
 import { h, render } from "../dom.js";
 import { eventCard, pollWithEvents } from "../events.js";
 import { UNKNOWN, count, plural, sum } from "../format.js";
@@ -46,6 +46,15 @@ export function broker(page) {
 }
 
 /**
+ * What maintenance cannot take off the broker, if anything.
+ * @param {Broker} broker
+ */
+function immovable({ cannot_move: { count: total, first } }) {
+  const names = first.map((partition) => partition.join("-")).join(", ") + (total > first.length ? ` and ${count(total - first.length)} more` : "");
+  return total > 0 && `${plural(total, "partition")} cannot move, because no other replica can take the lead: ${names}.`;
+}
+
+/**
  * @param {Page} page
  * @param {Cluster} cluster
  * @param {Broker} broker
@@ -54,7 +63,9 @@ export function broker(page) {
 function view(page, cluster, broker, events) {
   const { id, disks, leaders, maintenance } = broker;
   const throughput = (cluster.throughput ?? []).filter((series) => series.broker === id);
-  const drained = leaders ? `It still leads ${plural(leaders, "partition")}, until another replica of each is in sync.` : "It leads no partition.";
+  const moving = leaders - broker.cannot_move.count;
+  const drained = !leaders ? "It leads no partition."
+    : [moving > 0 && `It is handing over ${plural(moving, "partition")}.`, immovable(broker)].filter(Boolean).join(" ");
   return [
     header(`Broker ${id}`, {
       parent: ["Cluster", "#/cluster"],
@@ -122,16 +133,14 @@ function alterSetting(page, id, { name, value, source, places, sensitive, docume
     scope === "cluster" && placed.has("broker") && banner("warn", `Broker ${id} has a value of its own, which takes precedence.`));
   const scope = source === "broker" || /^(listener|ssl|sasl|cordoned)\./.test(name) ? "broker" : "cluster";
   choose(scope);
-  const input = sensitive ? { type: "password", autocomplete: "new-password" } : { value, autocomplete: "off" };
   open(name, "Save", [
-    field("Value", h("input", { name: "value", ...input }), documentation ?? ""),
+    sensitive ? field("Value", h("input", { name: "value", type: "password", autocomplete: "new-password" }), documentation ?? "")
+      : settingField(name, value, documentation),
     field("Apply to", select({ name: "scope", onchange: (event) => choose(event.target.value) }, [["cluster", "All brokers"], ["broker", `Broker ${id}`]], scope)),
     details,
   ], async (values) => {
     if (sensitive && !values.value && !values.remove) throw new Error("Enter the new value. The current one is hidden.");
-    await call("alter-broker", { broker: values.scope === "broker" ? id : null, name, value: values.remove ? null : values.value });
-    page.update({});
-    return `Changed ${name}.`;
+    return saveSetting(page, "alter-broker", { broker: values.scope === "broker" ? id : null, name, value: values.remove ? null : values.value });
   });
 }
 
@@ -140,12 +149,16 @@ function alterSetting(page, id, { name, value, source, places, sensitive, docume
  * @param {Cluster} cluster
  * @param {Broker} broker
  */
-function switchMaintenance(page, { brokers, health }, { id, leaders, maintenance }) {
-  const other = brokers.find((broker) => broker.maintenance);
+function switchMaintenance(page, { brokers, health }, broker) {
+  const { id, leaders, maintenance } = broker;
+  const kept = immovable(broker);
+  const other = brokers.find((known) => known.maintenance);
   const isDegraded = health.total > 0 || brokers.some(({ state }) => state !== "up");
   const verb = maintenance ? "End" : "Start";
   open(`${verb} the maintenance of broker ${id}`, verb, maintenance ? h("p", {}, "The broker leads its partitions again.") : [
-    h("p", {}, `The broker leads ${plural(leaders, "partition")}. It hands each to another replica that is in sync, and keeps replicating. No data moves.`),
+    h("p", {}, `The broker leads ${plural(leaders, "partition")}. It hands ${count(leaders - broker.cannot_move.count)} to other replicas that are in sync, `
+      + "and keeps replicating. No data moves."),
+    kept && banner("warn", kept),
     other && banner("warn", `Broker ${other.id} is in maintenance already.`),
     isDegraded && banner("warn", "The cluster is not healthy. Stopping this broker may take partitions offline."),
   ], async () => {

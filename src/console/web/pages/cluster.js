@@ -17,7 +17,8 @@ import { badge, banner, brokerLink, card, empty, header, link, meter, size, tabl
  * @typedef {{oldest_at_ms: number | null, unscrubbed_logs: number, corrupt_ranges: number}} Scrub
  * @typedef {{id: number, address: string, rack: string | null, state: string, version: string | null,
  *   connections: number | null, leaders: number, replicas: number, out_of_sync: number, disks: Disk[],
- *   io_backend: string | null, scrub: Scrub | null, maintenance: boolean | null, decommissioning: boolean | null}} Broker
+ *   io_backend: string | null, scrub: Scrub | null, cannot_move: {count: number, first: [string, number][]},
+ *   maintenance: boolean | null, decommissioning: boolean | null}} Broker
  * @typedef {{problem: string, fix: string}} Imbalance
  * @typedef {{topic: string, internal: boolean, offline: number, below_min_isr: number, under_replicated: number,
  *   total: number, partitions: number[], out_of_sync: number[]}} Trouble
@@ -75,11 +76,13 @@ function view(page, cluster, quorum, events) {
   const disks = brokers.flatMap((broker) => broker.disks.map((disk) => ({ broker: broker.id, ...disk })));
   const isDegraded = down > 0 || health.total > 0 || disks.some((disk) => !disk.online);
   const isDenied = quorum instanceof ApiError && quorum.status === 403;
+  const isDraining = (/** @type {Broker} */ broker) => broker.decommissioning || (broker.maintenance && broker.leaders > broker.cannot_move.count);
   const state = health.offline ? badge("bad", "Partitions offline")
     : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded")
       : imbalances.length ? badge("warn", "Unbalanced")
-        : brokers.some((broker) => broker.maintenance || broker.decommissioning) ? badge("info", "Draining a broker")
-          : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
+        : brokers.some(isDraining) ? badge("info", "Draining a broker")
+          : brokers.some((broker) => broker.maintenance) ? badge("info", "A broker is in maintenance")
+            : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
   return [
     header("Cluster", { note: [state, h("code", {}, cluster.id)] }),
     warnings(cluster.warnings),

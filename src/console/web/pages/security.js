@@ -21,7 +21,8 @@ export function security(page) {
   const { writable, may_grant: mayGrant } = page.viewer;
   const primary = { class: "primary" };
   page.poll(async (signal) => {
-    const selection = await call(name, { paging: paging(page) }, signal);
+    const user = (name === "acls" && page.param("user")) || null;
+    const selection = await call(name, { paging: paging(page), user }, signal);
     const actions = {
       users: mayGrant && button("Create user", () => createUser(page), primary),
       acls: mayGrant && selection.enforced && button("Add ACL", () => addAcls(page, selection.operations), primary),
@@ -33,7 +34,8 @@ export function security(page) {
       writable && !mayGrant && name !== "quotas"
         && banner("info", "The console’s shared password cannot change users or ACLs. Use the command line, or a listener with SASL."),
       h("section", { class: "card" },
-        h("div", { class: "toolbar" }, filter(page, TABS[name].filter)),
+        h("div", { class: "toolbar" }, filter(page, TABS[name].filter),
+          user && h("span", {}, "The ACLs that affect ", h("b", { class: "name" }, `User:${user}`), ". ", h("a", { href: TABS.acls.href }, "Show all"))),
         TABS[name].table(page, selection)));
   }, 5000);
 }

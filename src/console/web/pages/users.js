@@ -20,7 +20,7 @@ export function userTable(page, selection) {
   return pagedTable(page, "Users", [
     { title: "User", cell: (user) => h("b", { class: "name" }, user.name) },
     { title: "Credentials", cell: credentials },
-    { title: "Rights", class: page.viewer.may_grant ? "optional" : "number", cell: (user) => h("a", { href: `#/security/acls?${new URLSearchParams({ filter: `User:${user.name}` })}` }, "ACLs") },
+    { title: "Rights", class: page.viewer.may_grant ? "optional" : "number", cell: (user) => h("a", { href: `#/security/acls?${new URLSearchParams({ user: user.name })}` }, "ACLs") },
     ...rowActions(page.viewer.may_grant, (/** @type {User} */ { name }) => [
       ["Password", `Change the password of ${name}`, () => changePassword(page, name)],
       ["Delete", `Delete ${name}`, () => deleteUser(page, name)],
