@@ -115,8 +115,9 @@ function placeMarks(marks, x, stops) {
 /** @param {Mark[]} marks */
 function markReadout(marks) {
   const more = marks.length - MARKS_PER_READOUT;
+  // A cause precedes its effects.
   return [
-    ...marks.slice(0, MARKS_PER_READOUT).map(({ tone, label, text }) => h("p", { class: `marked ${tone}` }, h("b", {}, label), " ", text)),
+    ...marks.toSorted((a, b) => a.at - b.at).slice(0, MARKS_PER_READOUT).map(({ tone, label, text }) => h("p", { class: `marked ${tone}` }, h("b", {}, label), " ", text)),
     more > 0 && h("p", { class: "muted" }, `and ${more} more`),
   ];
 }

@@ -78,8 +78,9 @@ function view(page, history, tabs, marks) {
     warnings(history.warnings),
   ];
   if (!brokers.length) {
-    return [...top, h("div", { class: "card" },
-      empty("lock", "Not available", "The history needs Describe on the cluster. Apache Kafka and earlier releases keep none."))];
+    const isDown = history.warnings.length > 0 || (!!page.param("broker") && !history.nodes.includes(Number(page.param("broker"))));
+    return [...top, h("div", { class: "card" }, isDown ? empty("alert", "Not available", "Only a running broker reports its history.")
+      : empty("lock", "Not available", "The history needs Describe on the cluster. Apache Kafka and earlier releases keep none."))];
   }
 
   /** @type {Map<number, Column[]>} */
