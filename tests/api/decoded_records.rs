@@ -524,8 +524,9 @@ fn console_reads_schemas_under_each_users_acls() {
 
     let export = |format: &str| {
         let request =
-            json!({ "topic": "orders", "ranges": [[0, "0", "2"]], "format": format, "decode": {} });
-        call(broker, "export", &alice, &request)
+            json!({ "topic": "orders", "from": "oldest", "format": format, "decode": {} });
+        let piece: Value = serde_json::from_str(&call(broker, "export", &alice, &request)).unwrap();
+        piece["text"].as_str().unwrap().to_owned()
     };
     assert!(export("json").contains(&format!(
         r#""key":null,"value":{FIRST},"value_schema_id":1,"value_decoded":"Avro","headers":[]}}"#

@@ -17,9 +17,10 @@ const PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 const ACL = { principal: "User:reader", permission: "Allow", operation: "Read", resource_type: "Topic", resource: "shared", pattern: "Literal", host: "*" };
 const READS = {
   cluster: {}, quorum: {}, latency: {}, history: { seconds: 3600 }, topics: { internal: true }, topic: RECORDS, "topic-settings": RECORDS, records: RECORDS,
-  export: { ...RECORDS, format: "json", ranges: [[0, "0", "1"]] }, groups: {}, group: { group: "secret-group" },
+  export: { ...RECORDS, format: "json" }, groups: {}, group: { group: "secret-group" },
   transactions: { all: true }, users: {}, acls: {}, doctor: { start: false }, "preview-reset": { group: "secret-group", to: "earliest" },
-  quotas: {}, "broker-settings": { broker: 1 }, balancer: {}, events: {},
+  quotas: {}, "broker-settings": { broker: 1 }, balancer: {}, events: {}, "topic-subjects": RECORDS,
+  "preview-setting": { name: "log.retention.ms", value: "1" },
 };
 const CHANGES = {
   "create-topic": NEW_TOPIC,
@@ -202,7 +203,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     "ssl.keystore.location": file("broker.pem", pem),
     "millstream.metrics.ssl.enable": true,
     "millstream.schema.registry.listener": "127.0.0.1:0",
-    "sasl.enabled.mechanisms": "SCRAM-SHA-512,PLAIN",
+    "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
     "listener.name.sasl_ssl.plain.sasl.jaas.config": `${PLAIN} user_admin="admin-pw";`,
     "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -217,26 +218,26 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
   for (const user of ["reader", "nobody"]) await broker.cli(`users set ${user} --mechanism SCRAM-SHA-512`, `${user}-pw\n`);
   await broker.cli("acls add --allow reader --operation read --topic shared");
   await broker.cli("acls add --allow reader --operation describe --cluster");
-  const logIn = async (user, mechanism) => {
-    const { json } = await broker.call("login", { user, password: `${user}-pw`, mechanism });
+  const logIn = async (user) => {
+    const { json } = await broker.call("login", { user, password: `${user}-pw` });
     return { "X-Millstream-Session": json.token ?? assert.fail(json.error) };
   };
 
   await t.test("without a login nothing is served, even on loopback", async () => {
     for (const [name, body] of Object.entries({ ...READS, ...CHANGES })) assert.equal(await status(broker.call(name, body)), 401, name);
-    assert.equal(await status(broker.call("login", { user: "admin", password: "wrong", mechanism: "PLAIN" })), 401);
+    assert.equal(await status(broker.call("login", { user: "admin", password: "wrong" })), 401);
   });
 
   await t.test("a user without rights sees and changes nothing, whatever others have seen", async () => {
-    const [admin, nobody] = [await logIn("admin", "PLAIN"), await logIn("nobody")];
+    const [admin, nobody] = [await logIn("admin"), await logIn("nobody")];
     await eventually(async () => assert.ok((await broker.call("group", READS.group, admin)).json.lags.length > 0));
     assert.match((await broker.call("events", {}, admin)).text, /secret-topic/);
-    for (const name of ["cluster", "latency", "topics", "groups", "transactions", "doctor", "events"]) {
+    for (const name of ["cluster", "latency", "topics", "groups", "transactions", "doctor", "events", "preview-setting"]) {
       assert.doesNotMatch((await broker.call(name, READS[name], nobody)).text, /secret|shared|offsets|buckets|bytes_in|data-/, name);
     }
     assert.equal((await broker.call("history", READS.history, admin)).json.brokers.length, 1);
     assert.deepEqual((await broker.call("history", READS.history, nobody)).json.brokers, []);
-    for (const name of ["quorum", "topic", "topic-settings", "records", "export", "group", "users", "acls", "quotas", "broker-settings", "balancer", "preview-reset", ...Object.keys(CHANGES)]) {
+    for (const name of ["quorum", "topic", "topic-settings", "topic-subjects", "records", "export", "group", "users", "acls", "quotas", "broker-settings", "balancer", "preview-reset", ...Object.keys(CHANGES)]) {
       assert.ok([403, 404].includes(await status(broker.call(name, READS[name] ?? CHANGES[name], nobody))), name);
     }
     assert.deepEqual(await topicNames(broker), ["secret-topic", "shared"]);
@@ -280,7 +281,7 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
     assert.deepEqual(tab.problems, []);
   });
 
-  await t.test("the doctor does not take a transaction that the user may not describe for a hanging one", async () => {
+  await t.test("neither the doctor nor the console takes a transaction that the user may not describe for a hanging one", async () => {
     const properties = Object.entries({
       ...trust,
       "security.protocol": "SASL_SSL",
@@ -294,6 +295,8 @@ test("on a secured cluster it acts as the logged-in user", async (t) => {
       assert.deepEqual(findings, []);
       assert.match(skipped.find(({ check }) => check === "blocking_transaction").reason, /Describe on all transactional ids/);
     });
+    const { uncoordinated } = (await broker.call("transactions", {}, await logIn("reader"))).json;
+    assert.deepEqual(uncoordinated.rows.map(({ state }) => state), ["Unknown"]);
     await kill(producer);
   });
 });

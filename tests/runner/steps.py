@@ -295,6 +295,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("console/pages", DEFAULT, BUSY, "chromium", "node tests/console/pages.js")
     yield suite("console/access", DEFAULT, HEAVY, "chromium", "node tests/console/access.js")
     yield suite("console/administration", DEFAULT, HEAVY, "chromium", "node tests/console/administration.js")
+    yield suite("console/answers", DEFAULT, HEAVY, "chromium", "node tests/console/answers.js")
     yield suite("console/decoded", DEFAULT, HEAVY, "chromium", "node tests/console/decoded.js")
     yield suite("schemas", CI, HEAVY, "schemas", "tests/schemas/run")
     yield suite("schemas/differential", CI, HEAVY, "schemas avro", "tests/schemas/differential")

@@ -1,33 +1,35 @@
 //! Records as a file: JSON lines that `millstream produce --input json` reads, or CSV for spreadsheets.
 //!
 //! Decoded JSON lines are those of `millstream consume --decode --json`, which `produce` reads with `--encode`.
+//!
+//! A call returns one piece of the file, and the spans that continue it. So a file may have any size, and the broker
+//! keeps nothing between two calls.
 
-use super::records::{Formats, RangeText, bounds, clamp};
-use super::{Context, Failure, Output, Result, parse};
-use crate::kafka::scan::{Field, Record, Scan};
+use super::records::{Query, spans_json};
+use super::{Context, Failure, Output, Result, finish, parse};
+use crate::kafka::scan::{Field, Record, Scan, Span};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use millstream_auth::internal::lock;
+use millstream_client::internal::Deadline;
 use millstream_schemas::Side;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::collections::VecDeque;
+use std::time::Duration;
 
-const RECORDS_MAX: usize = 10_000;
 /// Headers of one record.
 const HEADERS_MAX: usize = 10_000;
-/// Bytes of all records. The file is built in memory, and escapes can make it six times as large.
-const BYTES_MAX: usize = 32 << 20;
+/// A piece ends with the scan that takes it beyond this size or this time.
+const PIECE_BYTES: usize = 4 << 20;
+const PIECE_TIME: Duration = Duration::from_secs(1);
 
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
-/// What ends a cell or a row in a spreadsheet whose separator is not the comma.
-const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
+/// With the byte order mark, Excel reads UTF-8.
+const CSV_HEAD: &str = "\u{feff}\"partition\",\"offset\",\"timestamp\",\"key\",\"key_encoding\",\"value\",\"value_encoding\",\"headers\"\n";
 
 #[derive(Deserialize)]
 struct Request {
-    topic: String,
-    ranges: Vec<RangeText>,
     format: Format,
-    decode: Option<Formats>,
 }
 
 #[derive(Deserialize)]
@@ -37,59 +39,75 @@ enum Format {
     Csv,
 }
 
-/// Writes every record of the ranges in full, or fails.
+/// Writes the next matches in full, by partition and offset. It fails rather than leave out a partition or a record.
 pub fn export(context: &Context, body: &[u8]) -> Result<Output> {
-    let Request {
-        topic,
-        ranges,
-        format,
-        decode,
-    } = parse(body)?;
-    let view = context.view(Some(&[&topic]))?;
+    let (query, Request { format }): (Query, _) = (parse(body)?, parse(body)?);
+    let view = context.view(Some(&[&query.topic]))?;
+    let incomplete = || {
+        let causes = view.warnings().join(" ");
+        Failure::invalid(format!("The export would be incomplete. {causes}"))
+    };
     let scan = Scan {
-        topic: &topic,
-        is_backward: false,
-        is_committed_only: false,
-        pattern: None,
-        filter: None,
-        records_max: RECORDS_MAX,
+        records_max: usize::MAX,
+        bytes_max: PIECE_BYTES,
         field_bytes_max: usize::MAX,
         headers_max: HEADERS_MAX,
-        decoding: decode.map(|it| it.decoding(context)).transpose()?,
+        ..query.scan(context)?
     };
-    let mut outcome = scan.run(&view, clamp(&ranges, &bounds(&view, &topic, None, false)?)?)?;
-    if outcome.has_failed {
-        return Err(Failure::invalid(view.warnings().join(" ")));
+    let mut rest = VecDeque::from(query.spans(&view, &query.bounds(&view)?)?);
+    let mut text = String::new();
+    // Later, a partition without a leader fails its own scan, and retention is no reason to give up.
+    if !query.is_continued() {
+        if !view.warnings().is_empty() {
+            return Err(incomplete());
+        }
+        if matches!(format, Format::Csv) {
+            text += CSV_HEAD;
+        }
     }
-    let records = || outcome.records.iter();
-    if !outcome.rest.is_empty()
-        || scan
-            .decoding
-            .as_ref()
-            .is_some_and(|it| lock(it).is_exhausted)
-        || records().any(|record| record.header_count > HEADERS_MAX)
-        || records().map(Record::cost).sum::<usize>() > BYTES_MAX
-    {
-        let message = "These records are too many or too large to export here. Use millstream consume --json.";
-        return Err(Failure::invalid(message));
+    let (deadline, mut count) = (Deadline::after(PIECE_TIME), 0);
+    while let Some(span) = rest.pop_front() {
+        let (partition, offsets) = (span.partition, span.offsets.clone());
+        let mut outcome = scan.run(&view, vec![span])?;
+        if outcome.has_failed {
+            return Err(incomplete());
+        }
+        let mut left = outcome.rest.pop();
+        if let Some(decoded) = outcome.exhausted_after {
+            outcome.records.truncate(decoded);
+            let last = outcome.records.last();
+            let start = last.map_or(offsets.start, |it| it.offset.saturating_add(1));
+            left = Some(Span::new(partition, start..offsets.end));
+        }
+        let records = &outcome.records;
+        count += records.len();
+        if (outcome.exhausted_after.is_some() && count == 0)
+            || records.iter().any(|it| it.header_count > HEADERS_MAX)
+        {
+            let message = "A record is too large to export here. Use millstream consume --json.";
+            return Err(Failure::invalid(message));
+        }
+        text += &match format {
+            Format::Json => json_lines(&query.topic, records),
+            Format::Csv => csv(records),
+        };
+        if let Some(left) = left {
+            rest.push_front(left);
+            break;
+        }
+        if text.len() >= PIECE_BYTES || deadline.left().is_none() {
+            break;
+        }
     }
-    outcome
-        .records
-        .sort_by_key(|record| (record.partition, record.offset));
-    Ok(match format {
-        Format::Json => Output {
-            kind: "application/x-ndjson",
-            body: json_lines(&topic, &outcome.records),
-        },
-        Format::Csv => Output {
-            kind: "text/csv; charset=utf-8",
-            body: csv(&outcome.records).expect("memory takes every row"),
-        },
-    })
+    let rest = spans_json(rest.make_contiguous());
+    finish(
+        &view,
+        json!({ "text": text, "records": count, "rest": rest }),
+    )
 }
 
-fn json_lines(topic: &str, records: &[Record]) -> Vec<u8> {
-    let mut lines = Vec::new();
+fn json_lines(topic: &str, records: &[Record]) -> String {
+    let mut lines = String::new();
     for record in records {
         let object = json!({
             "topic": topic,
@@ -105,8 +123,8 @@ fn json_lines(topic: &str, records: &[Record]) -> Vec<u8> {
             line += &members(side, field.as_ref());
         }
         line += &format!(",\"headers\":{}}}", headers(record));
-        lines.extend(line.into_bytes());
-        lines.push(b'\n');
+        lines += &line;
+        lines.push('\n');
     }
     lines
 }
@@ -157,21 +175,16 @@ fn encode(field: Option<&Field>) -> (String, &'static str) {
     }
 }
 
-fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
-    // With the byte order mark, Excel reads UTF-8.
-    let mut bytes = "\u{feff}".as_bytes().to_vec();
+fn csv(records: &[Record]) -> String {
     let mut writer = csv::WriterBuilder::new()
         .quote_style(csv::QuoteStyle::Always)
-        .from_writer(&mut bytes);
-    writer.write_record(
-        "partition offset timestamp key key_encoding value value_encoding headers".split(' '),
-    )?;
+        .from_writer(Vec::new());
     for record in records {
         let (key, key_encoding) = encode(record.key.as_ref());
         let (value, value_encoding) = encode(record.value.as_ref());
         let time = jiff::Timestamp::from_millisecond(record.timestamp).ok();
         let time = time.filter(|_| record.timestamp >= 0);
-        writer.write_record([
+        let row = [
             record.partition.to_string(),
             record.offset.to_string(),
             time.map_or_else(|| record.timestamp.to_string(), |time| format!("{time:.3}")),
@@ -181,34 +194,26 @@ fn csv(records: &[Record]) -> csv::Result<Vec<u8>> {
             value_encoding.into(),
             // JSON has tabs and line breaks escaped already.
             headers(record).to_string().replace(';', "\\u003b"),
-        ])?;
+        ];
+        writer.write_record(row).expect("memory takes every row");
     }
-    writer.flush()?;
-    drop(writer);
-    Ok(bytes)
+    let bytes = writer.into_inner().expect("memory takes every row");
+    String::from_utf8(bytes).expect("every cell is text")
 }
 
-/// Puts an apostrophe before what a spreadsheet would run as a formula or round as a number, and before another one.
+/// Puts an apostrophe before what a spreadsheet would run as a formula or change as a number or a date, and before
+/// another apostrophe.
 fn as_text(cell: String) -> String {
-    let is_formula = cell.trim_start().starts_with(FORMULA_SIGNS);
-    let is_number = cell.trim().parse::<f64>().is_ok()
-        && (cell.len() > 15 || cell.len() > 1 && cell.starts_with('0'));
-    let mut text = String::with_capacity(cell.len() + 1);
-    if is_formula || is_number || cell.starts_with(['\t', '\r', '\n', '\'']) {
-        text.push('\'');
+    let trimmed = cell.trim();
+    let is_numeric = trimmed.contains(|it: char| it.is_ascii_digit())
+        && !trimmed.starts_with(['e', 'E'])
+        && (trimmed.chars()).all(|it| it.is_ascii_digit() || " .,-+/:%$()eE".contains(it));
+    let stays = cell.len() <= 15 && cell.parse::<f64>().is_ok_and(|it| it.to_string() == cell);
+    let is_changed = trimmed.starts_with(FORMULA_SIGNS) || (is_numeric && !stays);
+    match is_changed || cell.starts_with(['\t', '\r', '\n', '\'']) {
+        true => format!("'{cell}"),
+        false => cell,
     }
-    // A spreadsheet that expects another separator ignores the quotes, so a cell may begin within the field.
-    let mut may_begin_cell = false;
-    for symbol in cell.chars() {
-        if may_begin_cell && FORMULA_SIGNS.contains(&symbol) {
-            text.push('\'');
-        }
-        text.push(symbol);
-        let is_skipped =
-            symbol.is_whitespace() || symbol.is_control() || matches!(symbol, '"' | '\'');
-        may_begin_cell = OTHER_SEPARATORS.contains(&symbol) || may_begin_cell && is_skipped;
-    }
-    text
 }
 
 #[cfg(test)]
@@ -224,11 +229,14 @@ mod tests {
             "\t1",
             "9007199254740993",
             "007",
+            "1e5",
+            "1-2",
+            "19.90",
             "'quoted",
         ] {
             assert_eq!(as_text(cell.into()), format!("'{cell}"));
         }
-        for cell in ["", "0", "42", "a=b", "{\"a\":1}"] {
+        for cell in ["", "0", "42", "1.5", "a=b", "{\"a\":1}", "a; -1", "a\n- b"] {
             assert_eq!(as_text(cell.into()), cell);
         }
     }

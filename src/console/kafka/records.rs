@@ -1,5 +1,6 @@
 //! Fetches batches without a session or a group, and decodes their records.
 
+use super::scan::SCAN_BYTES_MAX;
 use super::topics::{PerPartition, Place};
 use super::{Client, View};
 use crate::limits::{BROKER_TIMEOUT, DECODED_BYTES_MAX, DECODING_TIME};
@@ -15,6 +16,7 @@ use millstream_formats::internal::inflate;
 use millstream_schemas::{
     Catalog, Cluster, Decoded, Decoder, Format, Framing, LookupError, Outcome, Payload, Registry,
 };
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -147,6 +149,38 @@ impl View<'_> {
             timestamps.insert(topic, partition, ms);
         }
         timestamps
+    }
+
+    /// Those of these batches, by partition and offset, whose transaction was aborted. Only a `read_committed` fetch says
+    /// so. It omits what exceeds its budget.
+    pub fn aborted(&self, topic: &str, places: &BTreeSet<(i32, i64)>) -> BTreeSet<(i32, i64)> {
+        let led = places
+            .iter()
+            .filter_map(|it| Some((self.leader(topic, it.0)?, *it)));
+        let found = self.query_each(&group_by(led), |admin, _, places| {
+            let (mut found, mut spent) = (Vec::new(), 0);
+            for &(partition, offset) in places {
+                let wanted = Wanted {
+                    partition,
+                    offset,
+                    bytes_max: 1,
+                };
+                let Some(fetched) = fetch(admin, topic, &[wanted], true)?.pop() else {
+                    break;
+                };
+                if let Some((_, header)) = batch::scan(&fetched.bytes).next()
+                    && Aborted::new(&fetched.aborted).covers(&header, &fetched.bytes)
+                {
+                    found.push((partition, offset));
+                }
+                spent += fetched.bytes.len();
+                if spent > SCAN_BYTES_MAX {
+                    break;
+                }
+            }
+            Ok(found)
+        });
+        found.into_values().flatten().collect()
     }
 }
 

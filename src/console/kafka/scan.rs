@@ -3,6 +3,9 @@
 //! A scan stops at a limit of records, bytes or time, and returns the ranges that it has not consumed. Scanning these
 //! continues it with no record lost or repeated. Kafka can only fetch forwards, so a backward scan fetches a window
 //! before its position, sized from the batches that it has seen.
+//!
+//! A record is merged only once every other partition has been read up to its time, so that pages are in order however
+//! early a scan stops.
 
 use super::records::{self, Decoding, fetch};
 use super::{View, check, is_denial};
@@ -27,8 +30,8 @@ const FETCH_BYTES_MAX: usize = 256 << 10;
 /// The same for a search, whose many fetches must each hold up a shard only briefly.
 const SEARCH_FETCH_BYTES_MAX: usize = 64 << 10;
 const FIRST_FETCH_BYTES: usize = 16 << 10;
-/// Bytes that one scan decodes and keeps.
-const SCAN_BYTES_MAX: usize = 64 << 20;
+/// The highest [`Scan::bytes_max`].
+pub const SCAN_BYTES_MAX: usize = 64 << 20;
 /// What a kept record or header costs beyond its bytes.
 const OVERHEAD_BYTES: usize = 128;
 /// More than a GUID and the indexes of any Protobuf message take.
@@ -47,12 +50,33 @@ pub struct Scan<'a> {
     pub pattern: Option<Regex>,
     /// Matched against the fields of keys and values, as they are decoded, and against headers.
     pub filter: Option<Filter>,
+    /// With 0, the matches are only counted.
     pub records_max: usize,
+    /// It stops once it has decompressed and kept this much.
+    pub bytes_max: usize,
     /// Keys, values and headers are cut to this length.
     pub field_bytes_max: usize,
     pub headers_max: usize,
     /// With it, keys and values are also decoded, and the pattern is matched against their text too.
     pub decoding: Option<Mutex<Decoding<'a>>>,
+}
+
+/// The offsets of a partition that a scan has yet to consume.
+pub struct Span {
+    pub partition: i32,
+    pub offsets: Range<i64>,
+    /// The timestamp that an earlier scan has reached here.
+    pub reached: Option<i64>,
+}
+
+impl Span {
+    pub fn new(partition: i32, offsets: Range<i64>) -> Span {
+        Span {
+            partition,
+            offsets,
+            reached: None,
+        }
+    }
 }
 
 /// A key, a value, or either part of a header.
@@ -82,14 +106,21 @@ pub struct Record {
     pub header_count: usize,
     /// The headers that name the schemas of the key and the value, until the record is decoded.
     id_headers: [Option<Vec<u8>>; 2],
+    /// The examined records of its fetch from this one on, in the order of the scan. A scan that stops here leaves them.
+    examined_from_here: u64,
 }
 
 #[derive(Default)]
 pub struct Outcome {
     pub records: Vec<Record>,
     /// The ranges that continue the scan, by partition.
-    pub rest: Vec<(i32, Range<i64>)>,
+    pub rest: Vec<Span>,
+    /// The records that were consumed, and so are not in `rest`.
     pub scanned_records: u64,
+    /// The matches among them.
+    pub matches: u64,
+    /// How many of `records` were decoded, if decoding ran out of time or memory.
+    pub exhausted_after: Option<usize>,
     pub scanned_bytes: usize,
     /// Whether a partition could not be read. The view's warnings say why.
     pub has_failed: bool,
@@ -101,16 +132,18 @@ struct Cursor {
     unread: Range<i64>,
     /// Read but not merged, in the order of the scan.
     found: VecDeque<Record>,
+    /// The timestamp of the last record that was read, in the order of the scan.
+    reached: Option<i64>,
     /// The number of offsets to fetch next, when scanning backwards.
     window: i64,
     fetch_bytes: usize,
-    /// Fetches that gave it a whole batch. The cursor with the fewest goes first, where it is sure to get one.
+    /// Fetches that gave it a whole batch.
     turns: u32,
     has_failed: bool,
 }
 
 impl Scan<'_> {
-    pub fn run(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
+    pub fn run(&self, view: &View<'_>, ranges: Vec<Span>) -> Result<Outcome> {
         if !self.is_search() {
             return self.merge(view, ranges);
         }
@@ -139,46 +172,50 @@ impl Scan<'_> {
         }
     }
 
-    fn merge(&self, view: &View<'_>, ranges: Vec<(i32, Range<i64>)>) -> Result<Outcome> {
+    fn merge(&self, view: &View<'_>, ranges: Vec<Span>) -> Result<Outcome> {
         let is_search = self.is_search();
         let started_ns = now_ns();
         let deadline_ns = started_ns + if is_search { SEARCH_NS } else { SCAN_NS };
         let mut cursors: Vec<Cursor> = ranges.into_iter().map(Cursor::new).collect();
         let mut outcome = Outcome::default();
         let mut spent_bytes = 0;
-        while outcome.records.len() < self.records_max {
-            let found: usize = cursors.iter().map(|cursor| cursor.found.len()).sum();
-            // A search does not wait for every partition's next match, so its order is exact only within a partition.
-            let needs_more = !is_search || outcome.records.len() + found < self.records_max;
-            if needs_more && spent_bytes < SCAN_BYTES_MAX && now_ns() < deadline_ns {
-                let shares = self.plan(view, &mut cursors);
-                if !shares.is_empty() {
-                    self.fill(view, &shares, &mut cursors, &mut outcome, &mut spent_bytes)?;
-                    if is_search {
-                        let due_ns = started_ns + outcome.scanned_bytes as u64 * SEARCH_NS_PER_BYTE;
-                        let pause_ns = due_ns.min(deadline_ns).saturating_sub(now_ns());
-                        thread::sleep(Duration::from_nanos(pause_ns));
-                    }
-                    continue;
-                }
+        while self.records_max == 0 || outcome.records.len() < self.records_max {
+            let open = cursors.iter_mut().filter(|cursor| cursor.is_open());
+            let Some(next) = open.min_by_key(|cursor| self.rank(cursor)) else {
+                break;
+            };
+            if let Some(record) = next.found.pop_front() {
+                outcome.records.push(record);
+                outcome.matches += 1;
+                continue;
             }
-            match self.pop_next(&mut cursors) {
-                Some(record) => outcome.records.push(record),
-                None => break,
+            if spent_bytes >= self.bytes_max || now_ns() >= deadline_ns {
+                break;
+            }
+            let shares = self.plan(view, &mut cursors);
+            self.fill(view, &shares, &mut cursors, &mut outcome, &mut spent_bytes)?;
+            if is_search {
+                let due_ns = started_ns + outcome.scanned_bytes as u64 * SEARCH_NS_PER_BYTE;
+                let pause_ns = due_ns.min(deadline_ns).saturating_sub(now_ns());
+                thread::sleep(Duration::from_nanos(pause_ns));
             }
         }
         for cursor in cursors {
             outcome.has_failed |= cursor.has_failed;
+            outcome.scanned_records -= cursor.examined_but_left();
             let rest = cursor.rest(self.is_backward);
-            if !rest.is_empty() {
-                outcome.rest.push((cursor.partition, rest));
+            if !rest.offsets.is_empty() {
+                outcome.rest.push(rest);
             }
         }
         if let Some(decoding) = &self.decoding {
             let mut decoding = lock(decoding);
+            let mut decoded = 0;
             for record in &mut outcome.records {
                 self.decode(&mut decoding, record);
+                decoded += usize::from(!decoding.is_exhausted);
             }
+            outcome.exhausted_after = decoding.is_exhausted.then_some(decoded);
             if let Some(warning) = decoding.warning.take() {
                 view.warn(warning);
             }
@@ -226,20 +263,17 @@ impl Scan<'_> {
         }
     }
 
-    fn pop_next(&self, cursors: &mut [Cursor]) -> Option<Record> {
-        let heads = cursors.iter().enumerate().filter_map(|(index, cursor)| {
-            let head = cursor.found.front()?;
-            Some((head.timestamp, head.partition, head.offset, index))
-        });
-        let next = if self.is_backward {
-            heads.max()
-        } else {
-            heads.min()
-        };
-        cursors[next?.3].found.pop_front()
+    /// The order of the merge, the lowest first. A cursor whose time is unknown precedes all others.
+    fn rank(&self, cursor: &Cursor) -> Option<(i128, i64)> {
+        let (time, partition) = (i128::from(cursor.time()?), i64::from(cursor.partition));
+        Some(match self.is_backward {
+            true => (-time, -partition),
+            false => (time, partition),
+        })
     }
 
-    /// One request for each leader, for the cursors that have nothing to merge.
+    /// One request for each leader, for the cursors that have nothing to merge. The cursor that the merge waits for goes
+    /// first, where it is sure to get a batch.
     fn plan(
         &self,
         view: &View<'_>,
@@ -248,11 +282,9 @@ impl Scan<'_> {
         let mut hungry: Vec<(usize, &mut Cursor)> = cursors
             .iter_mut()
             .enumerate()
-            .filter(|(_, cursor)| {
-                cursor.found.is_empty() && !cursor.unread.is_empty() && !cursor.has_failed
-            })
+            .filter(|(_, cursor)| cursor.found.is_empty() && cursor.is_open())
             .collect();
-        hungry.sort_by_key(|(_, cursor)| cursor.turns);
+        hungry.sort_by_key(|(_, cursor)| self.rank(cursor));
         let mut shares: SortedMap<i32, Vec<(usize, Wanted)>> = SortedMap::new();
         let mut planned_bytes: BTreeMap<i32, usize> = BTreeMap::new();
         for (index, cursor) in hungry {
@@ -338,9 +370,12 @@ impl Scan<'_> {
         let mut found: VecDeque<Record> = VecDeque::new();
         // Short headers take many times their encoded size, so one batch can exceed the budget.
         let mut found_bytes = 0usize;
-        let (mut bytes, mut largest, mut scanned) = (0usize, 0usize, 0u64);
+        let (mut bytes, mut largest) = (0usize, 0usize);
+        // The examined records in `kept`, numbered by ascending offset.
+        let mut examined = 0u64..0;
+        let (mut counted, mut reached) = (0, None);
         let mut batches = records::batches(fetched);
-        while covered.end < kept.end && *spent_bytes < SCAN_BYTES_MAX {
+        while covered.end < kept.end && *spent_bytes < self.bytes_max {
             let Some(batch) = batches.next().transpose()? else {
                 break;
             };
@@ -360,28 +395,38 @@ impl Scan<'_> {
                 if !kept.contains(&at) {
                     continue;
                 }
-                scanned += 1;
-                if !self.matches(&record) {
+                if !self.is_backward || reached.is_none() {
+                    reached = Some(header.time_of(&record).0);
+                }
+                let is_match = self.matches(&record);
+                if !is_match || self.records_max == 0 {
+                    counted += u64::from(is_match);
+                    examined.end += 1;
                     continue;
                 }
-                if found.len() == self.records_max || found_bytes >= SCAN_BYTES_MAX {
+                if found.len() == self.records_max || found_bytes >= self.bytes_max {
                     if !self.is_backward {
                         kept.end = at;
                         break;
                     }
                     if let Some(dropped) = found.pop_front() {
                         kept.start = dropped.offset.saturating_add(1);
+                        examined.start = dropped.examined_from_here + 1;
+                        reached = Some(dropped.timestamp);
                         found_bytes -= dropped.cost();
                     }
                 }
-                let record = self.keep(cursor.partition, header, &record);
+                let mut record = self.keep(cursor.partition, header, &record);
+                // Until the range is known, it holds the record's number.
+                record.examined_from_here = examined.end;
+                examined.end += 1;
                 found_bytes += record.cost();
                 found.push_back(record);
             }
         }
         *spent_bytes += found_bytes;
         if bytes == 0 {
-            if !is_first || *spent_bytes >= SCAN_BYTES_MAX {
+            if !is_first || *spent_bytes >= self.bytes_max {
                 cursor.fetch_bytes = (4 * cursor.fetch_bytes).min(self.fetch_bytes_max());
                 return Ok(());
             }
@@ -403,7 +448,16 @@ impl Scan<'_> {
             cursor.window = (covered.end.saturating_sub(offset) / 2).max(1);
             return Ok(());
         }
-        outcome.scanned_records += scanned;
+        outcome.scanned_records += examined.end - examined.start;
+        outcome.matches += counted;
+        for record in &mut found {
+            let number = record.examined_from_here;
+            record.examined_from_here = match self.is_backward {
+                true => number + 1 - examined.start,
+                false => examined.end - number,
+            };
+        }
+        cursor.reached = reached.or(cursor.reached);
         if self.is_backward {
             cursor.unread.end = covered.start.max(kept.start);
             cursor.found = found.into_iter().rev().collect();
@@ -419,9 +473,9 @@ impl Scan<'_> {
     fn resize(&self, cursor: &mut Cursor, bytes_per_offset: f64, largest_batch: usize) {
         let fitting = (self.fetch_bytes_max() as f64 * 0.7 / bytes_per_offset) as i64;
         // Offsets may be sparse, so even a plain scan looks further with each turn.
-        let needed = match self.is_search() {
+        let needed = match self.is_search() || self.records_max == 0 {
             true => i64::MAX,
-            false => (self.records_max as i64) << (cursor.turns - 1).min(30),
+            false => (self.records_max.min(1 << 20) as i64) << (cursor.turns - 1).min(30),
         };
         let left = cursor.unread.end.saturating_sub(cursor.unread.start);
         cursor.window = fitting.min(needed).min(left).max(1);
@@ -479,6 +533,7 @@ impl Scan<'_> {
                 .collect(),
             header_count: record.headers.len(),
             id_headers: payloads.map(|it| Some(cut(it?.id_header?, ID_HEADER_BYTES_MAX).bytes)),
+            examined_from_here: 0,
         }
     }
 }
@@ -508,8 +563,30 @@ impl Candidate<'_, '_> {
         let raw = [record.key, record.value].into_iter().chain(headers);
         let sides = [Side::Key, Side::Value].into_iter();
         let decoded = sides.map(|side| Some(self.decoded(side)?.text.as_bytes()));
-        raw.chain(decoded).flatten().any(|it| pattern.is_match(it))
+        let mut texts = raw.chain(decoded).flatten();
+        texts
+            .any(|it| pattern.is_match(it) || unescaped(it).is_some_and(|it| pattern.is_match(&it)))
     }
+}
+
+/// JSON with the escapes in its strings resolved, if it has any.
+fn unescaped(json: &[u8]) -> Option<Vec<u8>> {
+    if !json.contains(&b'\\') {
+        return None;
+    }
+    let (mut text, mut rest) = (Vec::with_capacity(json.len()), json);
+    while let Some(quote) = rest.iter().position(|byte| *byte == b'"') {
+        let mut strings =
+            serde_json::Deserializer::from_slice(&rest[quote..]).into_iter::<String>();
+        let Some(Ok(string)) = strings.next() else {
+            break;
+        };
+        text.extend(&rest[..=quote]);
+        text.extend(string.bytes().chain([b'"']));
+        rest = &rest[quote + strings.byte_offset()..];
+    }
+    text.extend(rest);
+    Some(text)
 }
 
 impl Fields for Candidate<'_, '_> {
@@ -530,7 +607,7 @@ impl Fields for Candidate<'_, '_> {
 
 impl Record {
     /// The memory that it takes, roughly.
-    pub fn cost(&self) -> usize {
+    fn cost(&self) -> usize {
         let headers = self
             .headers
             .iter()
@@ -545,10 +622,11 @@ impl Record {
 }
 
 impl Cursor {
-    fn new((partition, unread): (i32, Range<i64>)) -> Cursor {
+    fn new(span: Span) -> Cursor {
         Cursor {
-            partition,
-            unread,
+            partition: span.partition,
+            unread: span.offsets,
+            reached: span.reached,
             found: VecDeque::new(),
             window: 1,
             fetch_bytes: FIRST_FETCH_BYTES,
@@ -570,12 +648,31 @@ impl Cursor {
         }
     }
 
+    /// Whether it may give another record.
+    fn is_open(&self) -> bool {
+        !(self.found.is_empty() && (self.unread.is_empty() || self.has_failed))
+    }
+
+    /// The timestamp of its next record, or else one that this record is not expected to precede in the scan.
+    fn time(&self) -> Option<i64> {
+        self.found.front().map(|it| it.timestamp).or(self.reached)
+    }
+
+    /// The examined records that the next scan examines again.
+    fn examined_but_left(&self) -> u64 {
+        self.found.front().map_or(0, |it| it.examined_from_here)
+    }
+
     /// What is neither merged nor known to have no match.
-    fn rest(&self, is_backward: bool) -> Range<i64> {
-        match self.found.front() {
-            Some(next) if is_backward => self.unread.start..next.offset + 1,
-            Some(next) => next.offset..self.unread.end,
-            None => self.unread.clone(),
+    fn rest(&self, is_backward: bool) -> Span {
+        Span {
+            partition: self.partition,
+            offsets: match self.found.front() {
+                Some(next) if is_backward => self.unread.start..next.offset + 1,
+                Some(next) => next.offset..self.unread.end,
+                None => self.unread.clone(),
+            },
+            reached: self.time(),
         }
     }
 }
@@ -642,11 +739,12 @@ mod tests {
             pattern: None,
             filter: None,
             records_max: 100,
+            bytes_max: SCAN_BYTES_MAX,
             field_bytes_max: usize::MAX,
             headers_max: headers.len(),
             decoding: None,
         };
-        let mut cursor = Cursor::new((0, 0..40));
+        let mut cursor = Cursor::new(Span::new(0, 0..40));
         let fetched = serve(&[(0..40, batch.finish())], cursor.wanted(false));
         let mut outcome = Outcome::default();
         scan.read(&mut cursor, 0, &fetched, true, &mut outcome, &mut 0)
@@ -668,16 +766,18 @@ mod tests {
                 pattern: (!text.is_empty()).then(|| Regex::new(text).unwrap()),
                 filter: None,
                 records_max: 9,
+                bytes_max: SCAN_BYTES_MAX,
                 field_bytes_max: 8,
                 headers_max: 0,
                 decoding: None,
             };
             let (mut rest, mut seen) = (range.clone(), Vec::new());
+            let mut outcome = Outcome::default();
             while !rest.is_empty() {
-                let mut cursor = Cursor::new((0, rest));
+                let mut cursor = Cursor::new(Span::new(0, rest));
                 while cursor.found.is_empty() && !cursor.unread.is_empty() {
                     let wanted = cursor.wanted(is_backward);
-                    let (fetched, mut outcome) = (serve(&log, wanted), Outcome::default());
+                    let fetched = serve(&log, wanted);
                     scan.read(
                         &mut cursor,
                         wanted.offset,
@@ -690,13 +790,16 @@ mod tests {
                 }
                 let merged = cursor.found.drain(..cursor.found.len().min(5));
                 seen.extend(merged.map(|record| record.offset));
-                rest = cursor.rest(is_backward);
+                outcome.scanned_records -= cursor.examined_but_left();
+                rest = cursor.rest(is_backward).offsets;
             }
             if is_backward {
                 seen.reverse();
             }
             let all = log.iter().flat_map(|(offsets, _)| offsets.clone());
-            let expected = all.filter(|at| range.contains(at) && at.to_string().contains(text));
+            let all = all.filter(|at| range.contains(at));
+            assert_eq!(outcome.scanned_records, all.clone().count() as u64);
+            let expected = all.filter(|at| at.to_string().contains(text));
             assert_eq!(seen, expected.collect::<Vec<_>>(), "{is_backward} {text:?}");
         }
     }

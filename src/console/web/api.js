@@ -27,7 +27,7 @@ export function setToken(token) {
  * @param {AbortSignal} [signal]
  * @param {string | null} [token]
  */
-export async function post(name, body, signal, token = localStorage.getItem(TOKEN)) {
+async function post(name, body, signal, token = localStorage.getItem(TOKEN)) {
   const response = await fetch(new URL(`api/${name}`, location.origin + location.pathname), {
     method: "POST",
     headers: { "Content-Type": "application/json", "X-Millstream-Session": token ?? "-" },

@@ -224,12 +224,12 @@ export function paging(page) {
  * @param {string} label
  * @param {Column<Row>[]} columns
  * @param {Row[]} rows
- * @param {{page?: Page, row?: (row: Row) => Attributes, after?: (row: Row) => Node | false}} [options]
+ * @param {{page?: Page, row?: (row: Row) => Attributes, after?: (row: Row) => (Node | false)[]}} [options]
  */
 export function table(label, columns, rows, { page, row: attributes, after } = {}) {
   const body = rows.map((row) => [
     h("tr", attributes?.(row), columns.map((column) => h("td", { class: column.class }, column.cell(row)))),
-    after?.(row),
+    ...after?.(row) ?? [],
   ]);
   return h("div", { class: "scroll", "data-key": label, role: "group", "aria-label": label, tabindex: 0 },
     h("table", { "aria-label": label },

@@ -1,11 +1,14 @@
-// The record browser: pages from a position, a bounded search, and the live tail.
+// The record browser: pages from a position, a bounded search, the live tail, and the export.
+//
+// The list holds only some of the records. The counts and the export come from the broker, and cover all of them.
 
-import { ApiError, call, messageOf, post } from "../api.js";
+import { ApiError, call, messageOf } from "../api.js";
+import { toast } from "../dialogs.js";
 import { h } from "../dom.js";
-import { bytes, count, dateTime, plural } from "../format.js";
+import { bytes, count, dateTime, plural, sum } from "../format.js";
 import { SCALARS, block, isWhole, preview, typeOf } from "../payload.js";
 import { produce } from "../produce.js";
-import { banner, button, empty, field, icon, select, table } from "../widgets.js";
+import { badge, banner, button, empty, field, icon, select, table } from "../widgets.js";
 
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../main.js" */
@@ -13,18 +16,23 @@ import { banner, button, empty, field, icon, select, table } from "../widgets.js
 /** @import {Field} from "../payload.js" */
 /**
  * @typedef {{partition: number, offset: string, timestamp: string, timestamp_type: string, compression: string | null,
- *   producer_id: string | null, transactional: boolean, key: Field | null, value: Field | null,
+ *   producer_id: string | null, transactional: boolean, aborted: boolean, key: Field | null, value: Field | null,
  *   headers: [Field, Field | null][], header_count: number}} KafkaRecord
- * @typedef {[number, string, string]} Range A partition, a first offset and an end offset.
- * @typedef {{records: KafkaRecord[], backward: boolean, rest: Range[], ends: [number, string][],
+ * @typedef {[number, string, string, string | null]} Span A partition, a first offset, an end offset, and the time reached.
+ * @typedef {{records: KafkaRecord[], backward: boolean, rest: Span[], ends: [number, string][], matches: number,
  *   scanned_records: number, scanned_bytes: number, failed: boolean, warnings: string[]}} Batch
+ * @typedef {object | string | null} Start Null at the end.
  */
 
 const PAGE_RECORDS = 50;
 const SHOWN_MAX = 500;
+const TAIL_RECORDS = 100;
+/** The tail reads what is new in at most this many calls, and skips the rest. */
+const TAIL_CALLS = 3;
 /** A search pauses after this many bytes or calls, until the user continues it. */
 const SEARCH_BYTES = 256e6;
 const SEARCH_CALLS = 30;
+const WARNINGS_MAX = 10;
 const TAIL_PAUSE_MS = 1000;
 const SCHEMA_BYTES_MAX = 1 << 20;
 const FILTER_HELP = "Fields: key, value, value.a.b[0], value.a[*].b, headers.name. Tests: =, !=, <, <=, >, >=, ~ (contains), exists. "
@@ -49,19 +57,9 @@ function timestamp(record) {
   return h("span", {}, date && h("span", { class: "optional" }, `${date} `), time);
 }
 
-/**
- * The offsets of these records, with neighbours joined.
- * @param {KafkaRecord[]} records
- */
-function rangesOf(records) {
-  /** @type {Range[]} */
-  const ranges = [];
-  for (const { partition, offset } of records.toSorted((a, b) => a.partition - b.partition || Number(BigInt(a.offset) - BigInt(b.offset)))) {
-    const [last, end] = [ranges.at(-1), String(BigInt(offset) + 1n)];
-    if (last?.[0] === partition && last[2] === offset) last[2] = end;
-    else ranges.push([partition, offset, end]);
-  }
-  return ranges;
+/** @param {Batch} batch */
+function continuation({ rest, backward }) {
+  return rest.length ? { [backward ? "backward" : "forward"]: rest } : null;
 }
 
 /**
@@ -72,19 +70,28 @@ function rangesOf(records) {
 export function recordBrowser(page, topic, draw) {
   const initial = () => ({
     records: /** @type {KafkaRecord[]} */ ([]),
-    /** Where the next page starts; null at the end. */
-    next: /** @type {object | string | null} */ (null),
+    /** Where the next page starts. */
+    next: /** @type {Start} */ (null),
+    /** Where the count of a search continues. It runs ahead of the list once that has a full page. */
+    uncounted: /** @type {Start} */ (null),
+    /** What the tail has read, by partition. */
+    ends: /** @type {Map<number, string> | null} */ (null),
+    /** The offsets that the tail has skipped, in all, and by the record below which they are missing. */
+    skipped: 0,
+    gaps: /** @type {Map<string, number>} */ (new Map()),
     /** The expanded records, in full once they have loaded. */
     open: /** @type {Map<string, KafkaRecord>} */ (new Map()),
     error: /** @type {unknown} */ (null),
     warnings: /** @type {string[]} */ ([]),
+    matches: 0,
     scannedRecords: 0,
     scannedBytes: 0,
-    hasSkipped: false,
     isRunning: false,
   });
   let state = initial();
   let run = new AbortController();
+  /** The export in progress. */
+  let saving = /** @type {{records: number, bytes: number, run: AbortController} | null} */ (null);
   /** Pasted or uploaded, and too long for the address. */
   const schemas = { key: "", value: "" };
   const isLive = () => page.param("from") === "live";
@@ -117,49 +124,120 @@ export function recordBrowser(page, topic, draw) {
     draw();
   }
 
+  /** Which records the controls select. */
+  function query() {
+    const partition = page.param("partition");
+    return {
+      topic, partition: partition ? Number(partition) : null, search: page.param("search"), filter: page.param("where"),
+      committed_only: !!page.param("committed"), decode: formats(),
+    };
+  }
+
+  function start() {
+    const [from, at] = [page.param("from"), page.param("at")];
+    if (from === "offset") return { offset: at.replaceAll(",", "") || "0" };
+    if (from === "time") return { time: new Date(at).getTime() || 0 };
+    return from === "oldest" ? from : "newest";
+  }
+
   /**
-   * @param {object | string} from
-   * @param {number} limit
+   * A warning stays until the list starts anew, because what it reports is still missing.
+   * @param {string[]} warnings
+   */
+  function warn(warnings) {
+    state.warnings = [...new Set([...state.warnings, ...warnings])].slice(-WARNINGS_MAX);
+  }
+
+  /**
+   * @param {Start} from
+   * @param {number} limit With 0, the matches are only counted.
    * @param {AbortSignal} signal
    */
   async function read(from, limit, signal) {
-    const partition = page.param("partition");
     /** @type {Batch} */
-    const batch = await call("records", {
-      topic, from, limit, partition: partition ? Number(partition) : null, search: page.param("search"), committed_only: !!page.param("committed"),
-      filter: page.param("where"), decode: formats(),
-    }, signal);
-    state.scannedRecords += batch.scanned_records;
-    state.scannedBytes += batch.scanned_bytes;
-    state.warnings = batch.warnings;
+    const batch = await call("records", { ...query(), from, limit }, signal);
+    warn(batch.warnings);
     return batch;
   }
 
-  /** @param {AbortSignal} signal */
-  async function loadPage(signal) {
-    const bytesMax = state.scannedBytes + SEARCH_BYTES;
-    let missing = PAGE_RECORDS;
-    for (let calls = 0; state.next && missing > 0 && state.scannedBytes < bytesMax && calls < SEARCH_CALLS; calls += 1) {
-      const batch = await read(state.next, missing, signal);
-      missing -= batch.records.length;
-      state.records = [...state.records, ...batch.records].slice(-SHOWN_MAX);
-      state.next = batch.rest.length ? { [batch.backward ? "backward" : "forward"]: batch.rest } : null;
-      if (batch.failed) return;
-      draw();
-    }
+  /** @param {Batch} batch */
+  function tally(batch) {
+    state.matches += batch.matches;
+    state.scannedRecords += batch.scanned_records;
+    state.scannedBytes += batch.scanned_bytes;
   }
 
-  /** @param {AbortSignal} signal */
+  /**
+   * Adds records to the list, and then counts the remaining matches of a search.
+   * @param {number} missing
+   */
+  function load(missing) {
+    return begin(async (signal) => {
+      for (let [calls, spent] = [0, 0]; spent < SEARCH_BYTES && calls < SEARCH_CALLS; calls += 1) {
+        const isListing = missing > 0 && !!state.next;
+        const from = isListing ? state.next : isSearch() && state.uncounted;
+        if (!from) return;
+        const batch = await read(from, isListing ? missing : 0, signal);
+        const rest = continuation(batch);
+        if (from === state.uncounted) {
+          tally(batch);
+          state.uncounted = rest;
+        }
+        if (isListing) {
+          missing -= batch.records.length;
+          state.records = [...state.records, ...batch.records].slice(-SHOWN_MAX);
+          state.next = rest;
+        } else if (!rest && state.matches === state.records.length) {
+          state.next = null;
+        }
+        spent += batch.scanned_bytes;
+        if (batch.failed) return;
+        draw();
+      }
+    });
+  }
+
+  /**
+   * Puts what is new on top of the list, and notes what it has to skip.
+   * @param {AbortSignal} signal
+   */
+  async function catchUp(signal) {
+    const limit = state.ends ? TAIL_RECORDS : PAGE_RECORDS;
+    const batches = [await read(state.ends ? { after: [...state.ends] } : "newest", limit, signal)];
+    let [last] = batches;
+    let records = last.records;
+    while (last.rest.length && !last.failed && records.length < limit && batches.length < TAIL_CALLS) {
+      last = await read(continuation(last), limit - records.length, signal);
+      batches.push(last);
+      records = [...records, ...last.records];
+    }
+    // The next round tries again.
+    if (last.failed && !records.length) return;
+    batches.forEach(tally);
+    const known = new Set(state.records.map(idOf));
+    records = records.filter((record) => !known.has(idOf(record)));
+    const skipped = state.ends ? sum(last.rest.map(([, first, end]) => Number(BigInt(end) - BigInt(first)))) : 0;
+    state.skipped += skipped;
+    if (skipped && records.length) state.gaps.set(idOf(records[records.length - 1]), skipped);
+    state.records = [...records, ...state.records].slice(0, SHOWN_MAX);
+    const shown = new Set(state.records.map(idOf));
+    state.gaps = new Map([...state.gaps].filter(([id]) => shown.has(id)));
+    state.ends = new Map([...(state.ends ?? []), ...batches[0].ends]);
+  }
+
+  /**
+   * It outlasts failures of brokers, and continues where it was paused.
+   * @param {AbortSignal} signal
+   */
   async function tail(signal) {
-    /** @type {Map<number, string> | null} */
-    let ends = null;
     while (!signal.aborted) {
       if (!document.hidden) {
-        const batch = await read(ends ? { after: [...ends] } : "newest", PAGE_RECORDS, signal);
-        const known = new Set(state.records.map(idOf));
-        state.records = [...batch.records.filter((record) => !known.has(idOf(record))), ...state.records].slice(0, 2 * PAGE_RECORDS);
-        state.hasSkipped ||= ends !== null && batch.rest.length > 0;
-        ends = new Map([...(ends ?? []), ...batch.ends]);
+        // The tail comes back to a partition that it could not read, so only the warnings of deletions stay true.
+        state.warnings = state.warnings.filter((text) => text.startsWith("Offsets "));
+        state.error = await catchUp(signal).then(() => null, (error) => {
+          if (error instanceof ApiError && (error.status === 0 || error.status >= 500)) return error;
+          throw error;
+        });
         draw();
       }
       await new Promise((resolve) => setTimeout(resolve, TAIL_PAUSE_MS));
@@ -168,12 +246,9 @@ export function recordBrowser(page, topic, draw) {
 
   function restart() {
     state = initial();
-    const [from, at] = [page.param("from"), page.param("at")];
     if (isLive()) return void begin(tail);
-    if (from === "offset") state.next = { offset: at.replaceAll(",", "") || "0" };
-    else if (from === "time") state.next = { time: new Date(at).getTime() || 0 };
-    else state.next = from === "oldest" ? from : "newest";
-    begin(loadPage);
+    state.next = state.uncounted = start();
+    load(PAGE_RECORDS);
   }
 
   /** @param {KafkaRecord} record */
@@ -193,8 +268,9 @@ export function recordBrowser(page, topic, draw) {
   /** @param {KafkaRecord} record */
   async function loadWhole(record) {
     if ([record.key, record.value, ...record.headers.flat()].every(isWhole)) return record;
+    const forward = [[record.partition, record.offset, String(BigInt(record.offset) + 1n)]];
     /** @type {Batch} */
-    const batch = await call("records", { topic, from: { forward: rangesOf([record]) }, limit: 1, detail: true, decode: formats() }, page.signal);
+    const batch = await call("records", { topic, from: { forward }, limit: 1, detail: true, decode: formats() }, page.signal);
     return batch.records[0] ?? record;
   }
 
@@ -206,14 +282,40 @@ export function recordBrowser(page, topic, draw) {
     return report(async () => produce(topic, partitions, restart, { record: await loadWhole(record), formats: formats() }));
   }
 
-  /** @param {"json" | "csv"} format */
-  function download(format) {
-    return report(async () => {
-      const response = await post("export", { topic, format, ranges: rangesOf(state.records), decode: formats() }, page.signal);
-      const href = URL.createObjectURL(await response.blob());
+  /**
+   * Fetches all the selected records, piece by piece, and saves the file only if it is whole.
+   * @param {"json" | "csv"} format
+   */
+  async function download(format) {
+    if (saving) return;
+    const progress = (saving = { records: 0, bytes: 0, run: new AbortController() });
+    const signal = AbortSignal.any([page.signal, progress.run.signal]);
+    const request = { ...query(), format };
+    /** @type {Blob[]} The browser may keep them on disk. */
+    const pieces = [];
+    state.error = null;
+    try {
+      for (let from = /** @type {Start} */ (start()); from;) {
+        draw();
+        /** @type {{text: string, records: number, rest: Span[], warnings: string[]}} */
+        const piece = await call("export", { ...request, from }, signal);
+        const blob = new Blob([piece.text]);
+        pieces.push(blob);
+        progress.records += piece.records;
+        progress.bytes += blob.size;
+        warn(piece.warnings);
+        from = piece.rest.length ? { forward: piece.rest } : null;
+      }
+      const file = new Blob(pieces, { type: format === "json" ? "application/x-ndjson" : "text/csv" });
+      const href = URL.createObjectURL(file);
       h("a", { href, download: `${topic}.${format === "json" ? "jsonl" : format}` }).click();
       setTimeout(() => URL.revokeObjectURL(href), 60e3);
-    });
+      toast(`Exported ${plural(progress.records, "record")}.`);
+    } catch (error) {
+      if (!signal.aborted) state.error = error;
+    }
+    saving = null;
+    draw();
   }
 
   /** @param {() => Promise<void>} work */
@@ -296,21 +398,26 @@ export function recordBrowser(page, topic, draw) {
   }
 
   function status() {
-    const { records, next, isRunning, hasSkipped } = state;
+    const { records, uncounted, matches, isRunning, skipped } = state;
     const text = [
       isLive() && (isRunning ? "Live" : "Paused"),
-      isSearch() ? `${count(records.length)} found in ${plural(state.scannedRecords, "record")} (${bytes(state.scannedBytes)})` : plural(records.length, "record"),
-      hasSkipped && "the topic is faster than this view, so some are left out",
-      isSearch() && !isLive() && (isRunning ? "searching…" : next ? "more to search" : "search complete"),
+      isSearch() && `${count(matches)} found in ${plural(state.scannedRecords, "record")} (${bytes(state.scannedBytes)})`,
+      isSearch() ? records.length < matches && `${count(records.length)} shown` : plural(records.length, "record"),
+      skipped > 0 && `up to ${plural(skipped, "record")} skipped`,
+      isSearch() && !isLive() && (isRunning ? "searching…" : uncounted ? "more to search" : !state.error && "search complete"),
+      saving && `exporting: ${plural(saving.records, "record")} (${bytes(saving.bytes)})`,
     ];
     const action = isRunning ? button(isLive() ? "Pause" : "Stop", stop)
-      : isLive() ? button("Resume", restart) : isSearch() && next && button("Continue search", () => begin(loadPage));
+      : isLive() ? button("Resume", () => begin(tail))
+        : isSearch() && uncounted && button("Continue search", () => load(Math.max(PAGE_RECORDS - records.length, 0)));
+    const exporting = { "aria-disabled": !!saving, title: "All the selected records, not only those in the list" };
     return h("div", { class: "status", "data-key": "status" },
-      h("span", { role: "status", class: isRunning ? "running" : null }, text.filter(Boolean).join(" · ")),
+      h("span", { role: "status", class: isRunning || saving ? "running" : null }, text.filter(Boolean).join(" · ")),
       h("div", { class: "actions" },
         h("span", {}, action),
-        button("Export JSON", () => download("json"), { disabled: !records.length }),
-        button("Export CSV", () => download("csv"), { disabled: !records.length })));
+        h("span", {}, saving && button("Cancel export", () => saving?.run.abort())),
+        button("Export JSON", () => download("json"), exporting),
+        button("Export CSV", () => download("csv"), exporting)));
   }
 
   /** @param {Topic} described */
@@ -331,13 +438,18 @@ export function recordBrowser(page, topic, draw) {
       const action = !!whole && page.viewer.writable && !internal && button("Produce a copy", () => copy(whole, partitions));
       return !!whole && h("tr", { class: "expanded", "data-key": `${idOf(record)} details` }, h("td", { colspan: 5 }, details(whole, format, action)));
     };
+    const gap = (/** @type {KafkaRecord} */ record) => {
+      const skipped = state.gaps.get(idOf(record));
+      return !!skipped && h("tr", { class: "expanded", "data-key": `${idOf(record)} gap` }, h("td", { colspan: 5 },
+        banner("warn", `The tail has skipped up to ${plural(skipped, "record")} here. Start from “Newest” or export to see them.`)));
+    };
     return table("Records", [
       { title: "Timestamp", cell: opener },
       { title: "Partition", class: "number optional", cell: (record) => record.partition },
       { title: "Offset", class: "number optional", cell: (record) => count(record.offset) },
       { title: "Key", class: "payload key optional", cell: (record) => preview(record.key, format) },
-      { title: "Value", class: "payload", cell: (record) => preview(record.value, format) },
-    ], records, { row: (record) => ({ "data-key": idOf(record) }), after: expanded });
+      { title: "Value", class: "payload", cell: (record) => [record.aborted && badge("warn", "aborted"), record.aborted && " ", preview(record.value, format)] },
+    ], records, { row: (record) => ({ "data-key": idOf(record) }), after: (record) => [expanded(record), gap(record)] });
   }
 
   /** @param {Topic} described */
@@ -355,7 +467,7 @@ export function recordBrowser(page, topic, draw) {
       status(),
       list(described),
       !!next && records.length > 0 && h("footer", {},
-        button("Load more", () => isRunning || begin(loadPage), { "aria-disabled": isRunning }),
+        button("Load more", () => load(PAGE_RECORDS)),
         records.length === SHOWN_MAX && `The list keeps the last ${SHOWN_MAX} records.`));
   }
 
@@ -373,7 +485,7 @@ function details(record, format, action) {
   const facts = [
     ["Partition", record.partition],
     ["Offset", record.offset],
-    [record.timestamp_type, record.timestamp],
+    [record.timestamp_type, `${dateTime(record.timestamp)} (${record.timestamp})`],
     ["Key type", typeOf(record.key)],
     ["Value type", typeOf(record.value)],
     ["Value size", record.value && bytes(record.value.size)],
