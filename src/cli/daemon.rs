@@ -3,9 +3,10 @@
 
 use super::failure::Failure;
 use millstream::server::notify::{READY, SOCKET};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::linux::net::SocketAddrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(50);
 /// After so many looks without news a line says that it takes long.
 const LOOKS: u32 = 200;
+/// The permissions of other users in a file mode.
+const OTHERS: u32 = 0o007;
 
 /// Starts this command line again without `--daemon` and waits until it serves or has ended.
 pub(super) fn start() -> Result<(), Failure> {
@@ -27,9 +30,19 @@ pub(super) fn start() -> Result<(), Failure> {
         fs::create_dir_all(directory).map_err(fault)?;
     }
     // Another broker may be writing there.
-    let output = File::options().create(true).append(true).open(&path);
+    let output = File::options()
+        .create(true)
+        .append(true)
+        .mode(0o640)
+        .open(&path);
     let output = output.map_err(fault)?;
-    let begins_at = output.metadata().map_err(fault)?.len();
+    let metadata = output.metadata().map_err(fault)?;
+    // The log has the console's token, and Kafka's script leaves the file open to all.
+    if metadata.is_file() && metadata.mode() & OTHERS != 0 {
+        let closed = Permissions::from_mode(metadata.mode() & !OTHERS);
+        output.set_permissions(closed).map_err(fault)?;
+    }
+    let begins_at = metadata.len();
     let errors = output.try_clone().map_err(fault)?;
     let failed = |error: io::Error| Failure::new(format!("cannot start a process: {error}"));
     let name = format!("millstream-{}", std::process::id());

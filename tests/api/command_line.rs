@@ -6,6 +6,7 @@ use crate::members::until;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Output, Stdio};
 
 /// What a command left behind.
@@ -731,11 +732,17 @@ fn a_broker_in_the_background_serves_the_root_of_a_volume() {
     };
     let refused = serve(&["--override", "node.id=x"]);
     assert!(refused.failed(1).contains("node.id: 'x' is not a number"));
+    let output = directory.path().join("logs/kafkaServer.out");
+    let mode = || std::fs::metadata(&output).unwrap().permissions().mode() & 0o777;
+    assert_eq!(mode() & 0o007, 0);
+    std::fs::set_permissions(&output, PermissionsExt::from_mode(0o644)).unwrap();
     let said = serve(&[]).ok();
+    let closed = mode();
     let process = said.split(' ').nth(1).expect("it names the process");
     assert!(said.contains("serves; it logs to "), "{said}");
     let taken = serve(&["--log", "error"]);
-    let log = std::fs::read_to_string(directory.path().join("logs/kafkaServer.out")).unwrap();
+    let log = std::fs::read_to_string(&output).unwrap();
+    assert_eq!(closed, 0o640);
     assert!(
         log.contains("the broker is ready"),
         "the second start has left the log: {log}"
