@@ -150,6 +150,13 @@ impl Store {
         }
     }
 
+    /// Closes the active segment if all its records are deleted. Later records would otherwise keep them on the disk.
+    pub(crate) fn roll_if_deleted(&mut self, now: Now, out: &mut Operations) {
+        if self.log.log_start() >= self.log.log_end() && self.log.active_segment().size > 0 {
+            self.roll_soon(now, out);
+        }
+    }
+
     fn move_log_start(&mut self, offset: Offset, out: &mut Operations) -> Result<(), Offset> {
         let before = self.log.epochs().entries().to_vec();
         self.log.advance_log_start(offset)?;

@@ -152,6 +152,7 @@ impl Follower<'_> {
         if marks.log_start > store.agreed_start().offset()
             && store.delete_before(marks.log_start, &mut out.operations) == Ok(true)
         {
+            store.roll_if_deleted(now, &mut out.operations);
             checkpoint_log_start(self.partitions, slot, out);
         }
     }

@@ -185,6 +185,7 @@ fn delete_before(
         .store
         .delete_before(offset, &mut out.operations)
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    partition.store.roll_if_deleted(now, &mut out.operations);
     let (partition, env) = partitions.slot_with_env(slot);
     record_deletion(
         env,
