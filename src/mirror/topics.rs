@@ -6,7 +6,7 @@ use crate::protocol::Following;
 use crate::reconcile::Clusters;
 use crate::reconcile::settings::{self, DELETING, Described, Settings};
 use crate::timer::Timer;
-use crate::{Result, log_starts, realign};
+use crate::{Result, label, log_starts, realign};
 use millstream_client::Error;
 use millstream_client::admin::NewTopic;
 use millstream_client::clock::wall_ms;
@@ -59,6 +59,7 @@ pub(crate) struct Topics {
     failures: BTreeMap<String, (String, Deadline)>,
     /// Why the last attempt to follow the source's deletions has failed.
     deletion_failure: Option<String>,
+    losses: log_starts::Losses,
 }
 
 impl Topics {
@@ -100,6 +101,10 @@ impl Topics {
             self.deletion_failure = self.follow_log_starts(link, false).err();
         }
         report.problems.extend(self.deletion_failure.clone());
+        report.notes.extend(self.losses.iter().map(|(part, lost)| {
+            let (part, first, last) = (label(part), lost.start, lost.end - 1);
+            format!("the source has lost offsets {first} to {last} of {part}, which the copy keeps for now; `mirror alter -c retention.ms=TIME` keeps them for that long")
+        }));
         self.report_undescribed(link, report);
         report.notes.extend(under_replicated(link));
         report.notes.extend(self.kept.drain(..).map(|(topic, key)| {
@@ -139,7 +144,7 @@ impl Topics {
         self.follow_log_starts(link, true)
     }
 
-    fn follow_log_starts(&self, link: &mut Link, is_final: bool) -> Result<()> {
+    fn follow_log_starts(&mut self, link: &mut Link, is_final: bool) -> Result<()> {
         let mut parts = link.parts();
         parts.retain(|(name, _)| {
             link.topic(name).is_some_and(|topic| {
@@ -148,7 +153,7 @@ impl Topics {
                     && settings::follows_log_start(&link.definition, &link.ledger, source, own)
             })
         });
-        log_starts::follow(link, &parts, is_final)
+        log_starts::follow(link, &parts, &mut self.losses, is_final)
             .map_err(|why| format!("deletions of records do not follow: {why}"))
     }
 

@@ -4,7 +4,8 @@ use super::{Site, mirrored};
 use crate::create_acls::AUTHORIZER;
 use crate::delete_records::{delete, earliest};
 use crate::members::until;
-use crate::records::values;
+use crate::records::{large, values};
+use std::fs;
 
 impl Site {
     fn log_start(&self) -> i64 {
@@ -27,6 +28,34 @@ fn copy_follows_the_log_start_while_it_runs_and_at_the_promotion() {
     copy.run("mirror promote site --wait 30s").ok();
     assert_eq!(copy.log_start(), 2);
     assert_eq!(values(copy.log("t", 0, 2)), ["c"]);
+}
+
+#[test]
+fn copy_keeps_the_first_segment_that_the_source_has_lost() {
+    let (mut source, copy) = (Site::start(&[]), Site::start(&[]));
+    let topic = source
+        .broker()
+        .topic_with("t", 1, &[("segment.bytes", "1048576")]);
+    for _ in 0..3 {
+        source.client().append(&topic, 0, large(600_000));
+    }
+    copy.mirror(&source, "--topics t");
+    until(
+        || copy.run("consume t --exit --format %o").out,
+        |offsets| offsets.contains('2'),
+    );
+    let first = source
+        .broker()
+        .partition(&topic, 0)
+        .join("00000000000000000000.log");
+    source.broker.take().unwrap().stop();
+    fs::remove_file(first).unwrap();
+    source.restart();
+    copy.await_remark("the source has lost offsets 0 to 0 of t-0");
+    assert_eq!((source.log_start(), copy.log_start()), (1, 0));
+    delete(&mut source.client(), &topic, 2);
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(copy.log_start(), 2);
 }
 
 #[test]
