@@ -104,6 +104,12 @@ pub(super) fn remember_partitions(
                     && (remembered.recovery_point > Offset(0)
                         || !segment_bytes(disk, &path).is_ok_and(|bytes| bytes == 0)),
             };
+            if found.is_unidentified && remembered.recovery_point > Offset(0) {
+                warn!(
+                    "{} has no topic id, so the last shutdown counts as unclean",
+                    path.display()
+                );
+            }
             found.remembered.clean &= !moved.duplicates.unclean.contains(&path);
             if moved.duplicates.redundant.contains(&path) {
                 shard.note_duplicate(id, found);

@@ -141,8 +141,8 @@ pub(super) fn offline(seen: &Observation) -> Vec<Finding> {
             OfflineReason::Other,
             Kind::OfflineReplicas,
             "because opening the log fails",
-            "Remove the cause, such as a full disk or the limit of open files. Unless the cause asks for a restart, the \
-             broker retries by itself. If another replica is in sync, reassigning the partition away from this broker helps too.",
+            "Remove the cause that is named above. Unless it asks for a restart, the broker retries by itself. \
+             If another replica is in sync, reassigning the partition away from this broker helps too.",
         ),
     ];
     let mut findings = Vec::new();
