@@ -5,8 +5,7 @@
 
 use crate::http::Server;
 use crate::kafka::View;
-use crate::kafka::groups::total_lag;
-use crate::kafka::topics::{PerPartition, Place};
+use crate::kafka::topics::Place;
 use crate::traffic::TrafficHour;
 use crate::viewer::Viewer;
 use millstream_auth::internal::lock;
@@ -209,10 +208,12 @@ fn sample_offsets(viewer: &Viewer, view: &View<'_>) {
             .map(|(id, _)| id.clone())
             .collect()
     };
-    let seconds: BTreeMap<&String, f64> = watched
-        .iter()
-        .filter_map(|id| Some((id, lag_seconds(view, committed.get(id)?, &ends)?)))
-        .collect();
+    let mut lags = view.lags(&committed, &share_lags, &ends);
+    let of_watched = lags
+        .iter_mut()
+        .filter(|(id, _)| watched.iter().any(|it| it == *id));
+    view.find_waiting(of_watched.map(|(_, lags)| lags), |_, _| true);
+    let now_ms = wall_ms();
 
     let mut history = lock(&viewer.history);
     history
@@ -235,9 +236,9 @@ fn sample_offsets(viewer: &Viewer, view: &View<'_>) {
         }
         committed.contains_key(id) || series.0.iter().any(|(_, lag)| !lag.is_nan())
     });
-    for (id, offsets) in &committed {
+    for id in committed.keys() {
         if history.lag_records.len() < 2 * SERIES_MAX || history.lag_records.contains_key(id) {
-            let lag = total_lag(offsets, &ends, share_lags.get(id)).map(|records| records as f64);
+            let lag = lags[id.as_str()].total().map(|records| records as f64);
             history
                 .lag_records
                 .entry(id.clone())
@@ -250,25 +251,9 @@ fn sample_offsets(viewer: &Viewer, view: &View<'_>) {
         .iter_mut()
         .filter(|(id, _)| watched.contains(id))
     {
-        series.push(at_ms, seconds.get(&*id).copied());
+        let age_ms = lags.get(id.as_str()).and_then(|lags| lags.age_ms(now_ms));
+        series.push(at_ms, age_ms.map(|ms| ms as f64 / 1e3));
     }
-}
-
-/// The age of a group's oldest unconsumed record, if that of every partition is known.
-fn lag_seconds(view: &View<'_>, committed: &PerPartition, ends: &PerPartition) -> Option<f64> {
-    total_lag(committed, ends, None)?;
-    let lagging = committed
-        .iter()
-        .filter(|(topic, index, offset)| ends.get(topic, *index) > Some(*offset));
-    let lagging: Vec<(&str, i32, i64)> = lagging.collect();
-    let timestamps = view.timestamps(&lagging);
-    let now_ms = wall_ms();
-    let oldest_ms = lagging
-        .iter()
-        .try_fold(now_ms, |oldest, (topic, index, _)| {
-            Some(oldest.min(timestamps.get(topic, *index)?))
-        })?;
-    Some((now_ms - oldest_ms) as f64 / 1e3)
 }
 
 #[cfg(test)]

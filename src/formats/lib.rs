@@ -5,6 +5,7 @@
 
 pub mod batch;
 mod cold;
+mod lag;
 pub mod limits;
 mod quorum_figures;
 pub mod sorted;
@@ -21,6 +22,7 @@ pub mod internal {
     pub use crate::batch::stream::RecordStream;
     pub use crate::batch::thin::thin_records;
     pub use crate::cold::{ColdCollect, ColdSort};
+    pub use crate::lag::{Lag, Waiting};
     pub use crate::quorum_figures::{QuorumCounters, QuorumFigures};
     pub use crate::wire::alter_share_group_offsets::*;
     pub use crate::wire::bounded::{ArrayEncoder, decode_request, encode_response_within};

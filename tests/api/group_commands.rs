@@ -123,14 +123,14 @@ fn a_group_without_members_is_listed_and_described() {
 }
 
 #[test]
-fn what_is_before_the_log_has_a_lag_and_no_time() {
+fn deleted_records_are_no_lag() {
     let name = "gc-before";
-    let (topic, mut client) = ten_and_one(name, now_ms());
+    let (topic, mut client) = ten_and_one(name, now_ms() + 600_000);
     commit(&mut client, name, &topic, &[(0, 2)]);
     run(&format!("topics delete-records {name} -p 0 --before 5")).ok();
     let described = run(&format!("groups describe {name}")).ok();
     let found = rows(&described);
-    assert_eq!(found[1][2..7], ["0", "2", "10", "8", "-"], "{described}");
+    assert_eq!(found[1][2..7], ["0", "2", "10", "5", "0"], "{described}");
 }
 
 #[test]

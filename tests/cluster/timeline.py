@@ -71,12 +71,12 @@ def rebalances_are_listed_with_advice(cluster: Cluster, work: Path) -> None:
     expect_equal("the advice", [it["setting"] for it in described("killed")["advice"]], ["consumer.session.timeout.ms"])
     cluster.millstream("configs", "alter", "group", "killed", "--set", "consumer.session.timeout.ms=9000")
 
-    text = cluster.millstream("groups", "describe", "--regex", "kill.*", "(?s)bill.*")
+    text = cluster.millstream("groups", "describe", "--rebalances", "--regex", "kill.*", "(?s)bill.*")
     expect(f"the member is in {text}", re.search(r"\nkilled .*Z +session_timeout .* 127.0.0.1 +victim\n", text))
     expect(f"the advice comes last in {text}", "consumer.session.timeout.ms" in text.splitlines()[-1])
     for shown in text, cluster.millstream("events"):
         expect(f"the name stays text in {shown}", "\x1b" not in shown and r"bill\u{1b}[2J\ning" in shown)
-    expect("--offsets is one table", "\n\n" not in cluster.millstream("groups", "describe", "--offsets", "killed"))
+    expect("a pipe gets one table", "\n\n" not in cluster.millstream("groups", "describe", "killed"))
     expect("only whole names match", "no group matches" in cluster.run("groups", "describe", "-r", "kill").stderr)
 
 
@@ -179,7 +179,7 @@ def against_kafka(work: Path) -> None:
         cluster.eventually("topics", "create", "orders")
         cluster.millstream("produce", "orders", given="1\n")
         cluster.millstream("consume", "orders", "--group", "billing", "--exit")
-        done = cluster.run("groups", "describe", "billing")
+        done = cluster.run("groups", "describe", "--rebalances", "billing")
         expect_equal("the description", (done.returncode, len(done.stdout.splitlines()), done.stderr), (0, 2, ""))
         group = document(cluster, "groups", "describe", "billing")["groups"][0]
         expect_equal("the rebalances", group["rebalances"], None)

@@ -11,6 +11,7 @@ use crate::store::{
     jobs as file_jobs,
 };
 use crate::types::{Offset, Timestamp, TopicId};
+use millstream_formats::internal::Waiting;
 use std::io::Result;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -203,10 +204,10 @@ pub enum Task {
     /// -> `Converted`.
     Convert(Box<Conversion>),
     /// Looks for batches without records. -> `Sifted`.
-    Sift(FileRange),
+    Sift(FileRange, Offset),
     /// Reads batches and inflates them. -> `Batches`.
     ReadBatches(FileRange),
-    /// Finds the time of an offset in the batch at the start of a stretch. -> `Time`.
+    /// Finds the first record of a stretch for a consumer at an offset. -> `Time`.
     TellTime {
         /// The stretch.
         range: FileRange,
@@ -268,7 +269,7 @@ pub enum TaskOutcome {
     /// Where a log lies now.
     Placed(Box<Placed>),
     /// When a record was written.
-    Time(Result<Option<Timestamp>>),
+    Time(Result<Option<Waiting>>),
     /// The batches that lie whole in a stretch, each with the bytes of its records.
     Batches(Result<Vec<(Header, Vec<u8>)>>),
 }
@@ -304,7 +305,7 @@ macro_rules! tasks {
                 Task::RemoveSegments { directory, segments } => BoxedJob::new(RemoveSegments { directory, segments }),
                 Task::Seal(seal) => BoxedJob::new(seal),
                 Task::Compact(pass) => BoxedJob::new(pass),
-                Task::Sift(range) => BoxedJob::new(file_jobs::Sift { range }),
+                Task::Sift(range, offset) => BoxedJob::new(file_jobs::Sift { range, offset }),
                 Task::ReadBatches(range) => BoxedJob::new(file_jobs::ReadBatches { range }),
                 Task::WriteVoterFiles(other) => other.0,
             }
@@ -316,7 +317,7 @@ macro_rules! tasks {
                 $($type, it => Task::$variant(it);)*
                 Arc<Seal>, it => Task::Seal(*it);
                 Box<Compaction>, it => Task::Compact(*it);
-                file_jobs::Sift, it => Task::Sift(it.range);
+                file_jobs::Sift, it => Task::Sift(it.range, it.offset);
                 file_jobs::ReadBatches, it => Task::ReadBatches(it.range);
             }
             Task::WriteVoterFiles(Box::new(VoterWrite(job)))
@@ -393,7 +394,7 @@ impl Task {
             | Task::Flush { .. }
             | Task::Truncate { .. }
             | Task::TakePlace(_)
-            | Task::Sift(_)
+            | Task::Sift(..)
             | Task::ReadBatches(_)
             | Task::SyncTopicId { .. }
             | Task::Quarantine { .. }

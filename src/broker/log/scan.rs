@@ -3,6 +3,7 @@
 
 use crate::batch::{HEADER_BYTES, Header, LEGACY_BYTES_MIN, MAGIC_V2};
 use crate::types::Offset;
+use millstream_formats::internal::Waiting;
 use std::io;
 
 /// Bytes read at once where all of them are looked at.
@@ -35,7 +36,8 @@ pub fn next_offset(base: Offset, log: &dyn Source) -> io::Result<Offset> {
 
 /// What a stretch of a compacted segment has for a reader. Kafka's cleaner keeps the header of a
 /// producer's last batch when its records are gone, and there are clients that stall or crash at a batch
-/// without records.
+/// without records. A batch counts as one too if compaction has removed its records from the reader's offset on, because
+/// kafka-go would fetch such a batch for ever if it is compressed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sifted {
     /// Batches with records, none without between them.
@@ -54,8 +56,8 @@ pub enum Sifted {
     },
 }
 
-/// Looks through the `length` bytes from `position` on, where a batch begins.
-pub fn sift(log: &dyn Source, position: u64, length: u64) -> io::Result<Sifted> {
+/// Looks through the `length` bytes from `position` on, where the batch with `offset` or a later one begins.
+pub fn sift(log: &dyn Source, position: u64, length: u64, offset: Offset) -> io::Result<Sifted> {
     let mut walk = Walk::headers(log, log.length());
     let mut end = position + length;
     let mut first = None;
@@ -66,11 +68,20 @@ pub fn sift(log: &dyn Source, position: u64, length: u64) -> io::Result<Sifted> 
         let Some(header) = walk.header(at)? else {
             break;
         };
-        match (header.record_count, first) {
-            (..=0, None) => emptied = Some(header.next_offset()),
-            (..=0, Some(_)) => end = at,
-            (_, None) => first = Some((at, header.size() as u64)),
-            (_, Some(_)) => {}
+        let may_be_spent = header.base_offset < offset
+            && header.record_count <= header.last_offset_delta
+            && !header.is_legacy();
+        let is_emptied = header.record_count <= 0
+            || may_be_spent && {
+                let batch = walk.window(at, header.size())?;
+                header.crc_holds(batch)
+                    && matches!(Waiting::among(batch, offset), Some(Waiting::NoneBefore(_)))
+            };
+        match (is_emptied, first) {
+            (true, None) => emptied = Some(header.next_offset()),
+            (true, Some(_)) => end = at,
+            (false, None) => first = Some((at, header.size() as u64)),
+            (false, Some(_)) => {}
         }
         at += header.size() as u64;
     }

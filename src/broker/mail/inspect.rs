@@ -7,9 +7,10 @@ use crate::io::Space;
 use crate::log::ProducerState;
 use crate::metadata::{State, VoterNode};
 use crate::metrics::ShardDiagnostics;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Timestamp, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionId, Uuid};
 use crate::wire::{ErrorCode, RecoveryStateLog};
 use millstream_client::diagnostics::Sections;
+use millstream_formats::internal::Waiting;
 use std::sync::Arc;
 
 /// A question.
@@ -58,7 +59,7 @@ pub enum Inspected {
     Groups(Result<Vec<ListedGroup>, ErrorCode>),
     /// By the parts' index: the time of the first record at or behind the place; nothing where there is none,
     /// or it cannot be read.
-    Times(Vec<(u32, Option<Timestamp>)>),
+    Times(Vec<(u32, Option<Waiting>)>),
     /// In no particular order.
     LogEnds(Vec<RecoveryStateLog<'static>>),
     /// It may be ahead of the shards' image.

@@ -92,6 +92,8 @@ pub struct ReadPart {
 pub enum Replicas {
     /// The leader.
     Leader,
+    /// The leader, which has it wait if only batches without records are left. kafka-go would start over at such a batch.
+    LeaderWithRecords,
     /// Whichever it asks.
     Any,
     /// The same, and the leader sends it to one in its rack.

@@ -4,7 +4,8 @@
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
 use crate::sorted::SortedMap;
-use crate::types::{Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Offset, PartitionId, ShardId};
+use millstream_formats::internal::Waiting;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,12 +27,12 @@ pub(crate) trait Cluster: Send + Sync {
         partitions: &[PartitionId],
     ) -> SortedMap<PartitionId, Range<Offset>>;
 
-    /// The timestamps of records, fetched from their leaders in the given order.
+    /// What waits for consumers at these offsets, fetched from the leaders in the given order.
     fn timestamps(
         &self,
         image: &Arc<Image>,
         records: &[(PartitionId, Offset)],
-    ) -> Vec<((PartitionId, Offset), Timestamp)>;
+    ) -> Vec<((PartitionId, Offset), Waiting)>;
 }
 
 /// A replica on this broker.

@@ -16,7 +16,7 @@ use crate::limits;
 use crate::metadata::{OFFSETS_TOPIC_NAME, coordinator_in};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{Offset, PartitionId, PartitionIndex, ShardId, Timestamp};
-use millstream_formats::internal::ColdSort;
+use millstream_formats::internal::{ColdSort, Lag, Waiting};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -78,8 +78,8 @@ pub(super) struct TopicLag {
 pub(super) struct PartitionLag {
     /// The offset, and who consumes the partition.
     pub(super) at: StandingOffset,
-    /// The leader's high watermark; nothing if no leader reports it.
-    pub(super) end: Option<Offset>,
+    /// Nothing if no leader reports the log's offsets.
+    lag: Option<Lag>,
     /// How long the oldest record that is not consumed has been there, ms; 0 if there is none. Nothing
     /// where that is not known.
     pub(super) behind_ms: Option<i64>,
@@ -93,7 +93,7 @@ impl PartitionLag {
 
     /// Records that are not consumed.
     pub(super) fn records(&self) -> Option<i64> {
-        Some((self.end?.0 - self.offset()?.0).max(0))
+        self.lag?.records()
     }
 }
 
@@ -103,7 +103,7 @@ type Place = (PartitionId, Offset);
 /// When records were written that groups are at. Nothing for what could not be told: it is asked again.
 #[derive(Debug, Default)]
 pub(super) struct Times {
-    known: SortedMap<Place, Timestamp>,
+    known: SortedMap<Place, Waiting>,
     /// For how many scrapes in a row a place has been wanted and not looked up.
     waiting: SortedMap<Place, u32>,
 }
@@ -112,6 +112,8 @@ pub(super) struct Times {
 struct Wanted {
     /// The shard whose replica has the record; without one, it is fetched from the leader.
     shard: Option<ShardId>,
+    /// Where the log is read, which lies behind the markers that were found before. `None` if all is known.
+    from: Option<Offset>,
     /// Whether a group has its largest lag there.
     is_largest: bool,
     /// How many records lie behind it.
@@ -244,23 +246,24 @@ impl Lags {
                 else {
                     continue;
                 };
-                lag.end = Some(range.end);
-                let Some(records) = lag.records() else {
+                let found = lag.lag.insert(Lag::new(Some(lag.at.offset), range.clone()));
+                let Some((next, records)) = found.unread_from().zip(found.records()) else {
                     continue;
                 };
-                let place = (*id, lag.at.offset);
-                if records == 0 {
-                    lag.behind_ms = Some(0);
-                } else if range.contains(&place.1) {
-                    let replica = logs.find(&lag.at);
-                    let replica = replica.filter(|log| log.readable.contains(&place.1));
-                    wanted.entry(place).or_insert(Wanted {
-                        shard: replica.map(|log| log.shard),
-                        is_largest: false,
-                        records,
-                    });
-                    largest = largest.max(Some((records, place)));
+                let place = (*id, next);
+                if let Some(waiting) = times.known.get(&place) {
+                    found.learn(*waiting);
                 }
+                let from = found.unread_from();
+                let replica = logs.find(&lag.at);
+                let replica = replica.filter(|log| log.readable.contains(&from.unwrap_or(next)));
+                wanted.entry(place).or_insert(Wanted {
+                    shard: replica.map(|log| log.shard),
+                    from,
+                    is_largest: false,
+                    records,
+                });
+                largest = largest.max(Some((records, place)));
             }
             if let Some(wanted) = largest.and_then(|(_, place)| wanted.get_mut(&place)) {
                 wanted.is_largest = true;
@@ -268,10 +271,15 @@ impl Lags {
         }
         times.learn(watched, logs.view, &wanted);
         let lags = self.groups.values_mut().flat_map(|it| &mut it.partitions);
-        for lag in lags.filter(|lag| lag.behind_ms.is_none()) {
-            let place = logs.id(&lag.at).map(|id| (id, lag.at.offset));
-            let written = place.and_then(|place| times.known.get(&place));
-            lag.behind_ms = written.map(|written| now.0.saturating_sub(written.0).max(0));
+        for partition in lags {
+            let Some(lag) = &mut partition.lag else {
+                continue;
+            };
+            let place = logs.id(&partition.at).zip(lag.next());
+            if let Some(waiting) = place.and_then(|place| times.known.get(&place)) {
+                lag.learn(*waiting);
+            }
+            partition.behind_ms = lag.age_ms(now);
         }
     }
 
@@ -281,7 +289,7 @@ impl Lags {
         for (id, group) in &mut self.groups {
             self.offsets += group.partitions.len();
             let committed = group.partitions.iter().filter(|it| it.offset().is_some());
-            self.unknown += committed.filter(|it| it.end.is_none()).count();
+            self.unknown += committed.filter(|it| it.records().is_none()).count();
             if self.partial_groups.contains(id) {
                 continue;
             }
@@ -326,7 +334,7 @@ impl Lags {
             if last < Some((&at.topic, at.partition)) {
                 lag.partitions.push(PartitionLag {
                     at,
-                    end: None,
+                    lag: None,
                     behind_ms: None,
                 });
             }
@@ -355,7 +363,7 @@ impl Lags {
                     "topic": &*lag.at.topic,
                     "partition": lag.at.partition.0,
                     "offset": lag.at.offset.0,
-                    "log_end": lag.end.map(|end| end.0),
+                    "log_end": lag.lag.map(|it| it.end().0),
                     "lag": lag.records(),
                     "behind_ms": lag.behind_ms,
                     "committed_ms": (lag.at.committed.0 >= 0).then_some(lag.at.committed.0),
@@ -394,7 +402,7 @@ impl Times {
         self.known.retain(|place, _| wanted.contains_key(place));
         let mut unknown: Vec<_> = wanted
             .iter()
-            .filter(|(place, _)| !self.known.contains_key(place))
+            .filter(|(_, wanted)| wanted.from.is_some())
             .map(|(place, wanted)| (place, wanted, self.waiting.get(place).map_or(0, |it| *it)))
             .collect();
         let limit = limits::GROUP_TIMES_PER_PAGE.min(unknown.len());
@@ -405,27 +413,31 @@ impl Times {
         let mut deferred: Vec<_> = deferred.map(|(at, _, waited)| (*at, waited + 1)).collect();
         deferred.cold_sort();
         self.waiting = deferred.into_iter().collect();
+        // The places whose lookups begin at each offset.
+        let mut places: SortedMap<Place, Vec<Place>> = SortedMap::new();
         let mut by_shard: SortedMap<ShardId, Vec<Place>> = SortedMap::new();
         let mut remote = Vec::new();
         for (place, wanted, _) in unknown {
+            let from = (place.0, wanted.from.unwrap_or(place.1));
+            places.entry(from).or_default().push(*place);
             match wanted.shard {
-                Some(shard) => by_shard.entry(shard).or_default().push(*place),
-                None => remote.push(*place),
+                Some(shard) => by_shard.entry(shard).or_default().push(from),
+                None => remote.push(from),
             }
         }
-        if let Some(view) = view {
-            self.known
-                .extend(view.cluster.timestamps(&view.image, &remote));
-        }
-        for (shard, places) in by_shard {
-            for portion in places.chunks(limits::GROUP_TIMES_PER_TURN) {
+        let mut found = view.map_or_else(Vec::new, |it| it.cluster.timestamps(&it.image, &remote));
+        for (shard, lookups) in by_shard {
+            for portion in lookups.chunks(limits::GROUP_TIMES_PER_TURN) {
                 let Some(told) = (watched.times)(shard, portion) else {
                     break;
                 };
-                let known = portion.iter().zip(told);
-                let known = known.filter_map(|(place, time)| Some((*place, time?)));
-                self.known.extend(known);
+                let told = portion.iter().zip(told);
+                found.extend(told.filter_map(|(from, waiting)| Some((*from, waiting?))));
             }
+        }
+        for (from, waiting) in found {
+            let places = places.remove(&from).into_iter().flatten();
+            self.known.extend(places.map(|place| (place, waiting)));
         }
     }
 }
@@ -475,16 +487,22 @@ impl<'a> Logs<'a> {
     /// The readable offsets of each consumed partition on its leader. A follower may be behind by any amount.
     fn leader_offsets(&self, lags: &Lags) -> SortedMap<PartitionId, Range<Offset>> {
         let mut offsets = SortedMap::new();
-        let mut remote = SortedSet::new();
+        let (mut remote, mut outdated) = (SortedSet::new(), SortedSet::new());
         for (_, lag) in lags.partitions() {
             match self.find(&lag.at) {
                 Some(log) if log.is_led => {
                     offsets.insert(log.id, log.readable.clone());
+                    // The shards' reports are older than the committed offsets.
+                    if lag.at.offset > log.readable.end {
+                        outdated.insert(log.id);
+                    }
                 }
                 _ => remote.extend(self.id(&lag.at)),
             }
         }
         if let Some(view) = self.view {
+            let current = view.cluster.local_logs(&Vec::from_iter(outdated));
+            offsets.extend(current.into_iter().map(|log| (log.id, log.readable)));
             let remote: Vec<PartitionId> = remote.into_iter().collect();
             offsets.extend(view.cluster.offsets(&view.image, &remote));
         }

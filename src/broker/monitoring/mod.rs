@@ -39,6 +39,7 @@ use crate::group::{Bookmark, StandingPage};
 use crate::metrics::{Report, ShardReport};
 use crate::types::{Offset, PartitionId, ShardId, Timestamp};
 use cluster::ClusterView;
+use millstream_formats::internal::Waiting;
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
@@ -48,7 +49,7 @@ pub type AskStandings = dyn Fn(ShardId, Option<Bookmark>) -> Option<StandingPage
 /// How a shard is asked when records were written. The answers come in the order of the places; nothing
 /// where there is no record, or it cannot be read.
 pub type AskTimes =
-    dyn Fn(ShardId, &[(PartitionId, Offset)]) -> Option<Vec<Option<Timestamp>>> + Send + Sync;
+    dyn Fn(ShardId, &[(PartitionId, Offset)]) -> Option<Vec<Option<Waiting>>> + Send + Sync;
 
 /// Asks every shard for all of its figures.
 pub(crate) type AskReports = dyn Fn() -> Vec<Option<ShardReport>> + Send + Sync;

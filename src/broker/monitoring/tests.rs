@@ -13,6 +13,7 @@ use crate::types::{
     InSyncChanges, Keeper, LeaderEpoch, NodeId, Offset, Outlook, PartitionIndex, ShardId,
     Timestamp, TopicId,
 };
+use millstream_formats::internal::Waiting;
 use millstream_model::fixtures::at_us;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
@@ -586,7 +587,7 @@ fn a_group_is_behind_by_records_and_by_time() {
     let times = |shard: ShardId, places: &[(crate::types::PartitionId, Offset)]| {
         assert_eq!(places.len(), 1);
         assert_eq!(i32::from(shard.0), places[0].0.index.0, "asked who has it");
-        Some(vec![Some(Timestamp(1_007_750))])
+        Some(vec![Some(Waiting::Since(Timestamp(1_007_750)))])
     };
     let watched = Watched {
         times: Arc::new(times),
@@ -686,7 +687,7 @@ fn the_time_of_a_place_is_looked_up_once() {
         // The second cannot be told, and is asked for again.
         let told = places
             .iter()
-            .map(|place| (place.0.index.0 == 0).then_some(Timestamp(1_000_000)));
+            .map(|place| (place.0.index.0 == 0).then_some(Waiting::Since(Timestamp(1_000_000))));
         Some(told.collect())
     };
     let console = console(Watched {
@@ -778,7 +779,12 @@ fn stopped_consumer_with_a_small_lag_is_shown_among_more_busy_ones_than_fit() {
                 1_010_000
             })
         };
-        Some(places.iter().map(|place| Some(time(place.1))).collect())
+        Some(
+            places
+                .iter()
+                .map(|place| Some(Waiting::Since(time(place.1))))
+                .collect(),
+        )
     });
     let console = console(watched);
     console.scrape();
@@ -793,7 +799,7 @@ fn stopped_consumer_with_a_small_lag_is_shown_among_more_busy_ones_than_fit() {
 #[test]
 fn programs_get_groups_as_json() {
     let watched = Watched {
-        times: Arc::new(|_, _| Some(vec![Some(Timestamp(1_010_500))])),
+        times: Arc::new(|_, _| Some(vec![Some(Waiting::Since(Timestamp(1_010_500)))])),
         ..watched_groups([3, 5])
     };
     let text = page(&console(watched), "/groups");

@@ -26,7 +26,7 @@ use crate::metrics::Requests;
 use crate::net::{Budget, Connection, Disconnect, Frame, Pool};
 use crate::shard::Shard;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::types::{Now, PartitionId, Prefetch, ShardId, Timestamp};
+use crate::types::{Now, PartitionId, Prefetch, ShardId};
 use crossbeam_channel::Sender;
 use smallvec::SmallVec;
 use std::fmt;
@@ -39,7 +39,7 @@ const LOAN_POLL_US: u64 = 5_000;
 const DRAIN_IS_OVER: u64 = u64::MAX;
 
 /// When records were written, by their place in the question; nothing where that is unknown.
-pub type Times = Vec<(u32, Option<Timestamp>)>;
+pub type Times = Vec<(u32, Option<Waiting>)>;
 
 /// What happens to a worker, besides messages from other shards.
 #[derive(Debug)]
@@ -128,6 +128,7 @@ mod traces;
 pub(super) use connections::ConnectionId;
 use connections::ConnectionTable;
 pub(super) use history::{Figures, Lap, Totals};
+use millstream_formats::internal::Waiting;
 pub(super) use schema_registry::RegistryFigures;
 
 /// One shard with its connections.

@@ -7,8 +7,9 @@ use crate::batch::{self, Header};
 use crate::io::{Disk, File, FileInfo, FileRange, OpenMode};
 use crate::log::{self, FileKind, Sealed, Sifted, Stage, TimeFound, TimeLookup};
 use crate::mutation::bug::Bug;
-use crate::types::{Offset, Timestamp, TopicId};
+use crate::types::{Offset, TopicId};
 use bytes::Bytes;
+use millstream_formats::internal::Waiting;
 use millstream_formats::internal::{ColdSort, inflate};
 use std::fmt;
 use std::io::{Error, ErrorKind, Result};
@@ -449,16 +450,22 @@ pub fn look_up_time_in(
     lookup.run(&source, Some(&held.index), Some(&held.timeindex))
 }
 
-/// When the first record at or behind `offset` in the batch at the start of a range was written.
-pub fn time_at(disk: &dyn Disk, range: &FileRange, offset: Offset) -> Result<Option<Timestamp>> {
-    let source = FileSource::new(disk, range.file.clone())?;
-    log::time_at(&source, range.position, offset)
+/// What a range, which begins with a whole batch, has for a consumer at `offset`.
+pub fn waiting_at(disk: &dyn Disk, range: &FileRange, offset: Offset) -> Result<Option<Waiting>> {
+    // The first headers usually tell, however large the first batch is.
+    let mut start = [0; 4096];
+    let start = &mut start[..range.length.min(4096) as usize];
+    let found = Waiting::among(read_into(disk, &range.file, range.position, start)?, offset);
+    match found {
+        None => Ok(Waiting::among(&read_range(disk, range)?, offset)),
+        found => Ok(found),
+    }
 }
 
-/// Looks through a stretch of a segment for batches without records.
-pub fn sift(disk: &dyn Disk, range: &FileRange) -> Result<Sifted> {
+/// Looks through a stretch of a segment for batches without records from `offset` on.
+pub fn sift(disk: &dyn Disk, range: &FileRange, offset: Offset) -> Result<Sifted> {
     let source = FileSource::new(disk, range.file.clone())?;
-    log::sift(&source, range.position, range.length)
+    log::sift(&source, range.position, range.length, offset)
 }
 
 /// The batches that lie whole in a range, each with the bytes of its records. One that does not hold what

@@ -12,6 +12,7 @@ use crate::job::{Job, Pool, jobs};
 use crate::log;
 use crate::types::{Offset, Timestamp};
 use bytes::BytesMut;
+use millstream_formats::internal::Waiting;
 use std::io::Result;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -137,9 +138,9 @@ jobs! {
         Ok(buffer)
     }
 
-    /// Looks for batches without records.
-    Sift(disk, range: FileRange) in Disk -> Result<log::Sifted> {
-        files::sift(disk, &range)
+    /// Looks for batches without records for a reader at that offset.
+    Sift(disk, range: FileRange, offset: Offset) in Disk -> Result<log::Sifted> {
+        files::sift(disk, &range, offset)
     }
 
     /// Reads batches and inflates them.
@@ -147,9 +148,9 @@ jobs! {
         files::read_batches(disk, &range)
     }
 
-    /// Finds the time of an offset in the batch at the start of a stretch.
-    TellTime(disk, range: FileRange, offset: Offset) in Bulk -> Result<Option<Timestamp>> {
-        files::time_at(disk, &range, offset)
+    /// Finds the first record of a stretch for a consumer at that offset.
+    TellTime(disk, range: FileRange, offset: Offset) in Bulk -> Result<Option<Waiting>> {
+        files::waiting_at(disk, &range, offset)
     }
 
     /// Finds an offset by time.

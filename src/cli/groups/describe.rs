@@ -14,6 +14,7 @@ use clap::Args;
 use millstream::sorted::SortedMap;
 use millstream_client::internal::{GroupKind, MemberTasks};
 use serde_json::{Value, json};
+use std::io::{IsTerminal, stdout};
 
 /// Shows the committed offsets, lag and last rebalances of groups, their members, or their state.
 #[derive(Args)]
@@ -25,9 +26,13 @@ pub(super) struct Describe {
     #[arg(short, long, conflicts_with = "all_groups")]
     regex: bool,
 
-    /// Show only offsets, lag and assigned members. By default, the last rebalances follow.
+    /// Show only offsets, lag and assigned members. At a terminal, the last rebalances follow by default.
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
+
+    /// Show the last rebalances after the offsets, even in a pipe.
+    #[arg(long, conflicts_with_all = ["offsets", "members", "state"])]
+    rebalances: bool,
 
     /// Show the members.
     #[arg(long, conflicts_with = "state")]
@@ -85,7 +90,9 @@ impl Describe {
             view,
             verbose: self.verbose,
             is_pattern: self.regex,
-            has_rebalances: view == View::Offsets && !self.offsets,
+            has_rebalances: view == View::Offsets
+                && !self.offsets
+                && (self.rebalances || connect.json || stdout().is_terminal()),
         };
         show(connect, &self.chosen, options)
     }
@@ -204,8 +211,8 @@ fn offsets_table(found: &[Found], verbose: bool) -> Table {
         .column("TOPIC", |(_, (part, _))| &part.0)
         .column(">PARTITION", |(_, (part, _))| part.1)
         .optional(">CURRENT-OFFSET", |(_, (_, it))| it.offset)
-        .optional(">LOG-END-OFFSET", |(_, (_, it))| it.end)
-        .optional(">LAG", |(_, (_, it))| it.lag())
+        .optional(">LOG-END-OFFSET", |(_, (_, it))| it.end())
+        .optional(">LAG", |(_, (_, it))| it.records())
         .optional(">LAG-SECONDS", |(_, (_, it))| it.behind_ms.map(seconds));
     if verbose {
         table = table
@@ -336,8 +343,8 @@ fn offset(((topic, index), it): (&Part, &Position)) -> Value {
         "topic": topic,
         "partition": index,
         "offset": it.offset.map(|offset| offset.0),
-        "log_end": it.end.map(|end| end.0),
-        "lag": it.lag(),
+        "log_end": it.end().map(|end| end.0),
+        "lag": it.records(),
         "lag_seconds": it.behind_ms.map(|ms| ms as f64 / 1e3),
         "leader_epoch": it.epoch.map(|epoch| epoch.0),
         "metadata": it.metadata,
@@ -352,6 +359,7 @@ fn offset(((topic, index), it): (&Part, &Position)) -> Value {
 mod tests {
     use super::*;
     use millstream::types::{NodeId, Offset, Timestamp};
+    use millstream_formats::internal::Lag;
 
     fn group(members: Vec<GroupMember>) -> Group {
         Group {
@@ -386,7 +394,7 @@ mod tests {
     fn position(committed: Option<Timestamp>) -> Position {
         Position {
             offset: Some(Offset(3)),
-            end: Some(Offset(10)),
+            lag: Some(Lag::new(Some(Offset(3)), Offset(0)..Offset(10))),
             behind_ms: Some(2_500),
             committed,
             owner: Some(["m".into(), "/10.0.0.1".into(), "c".into()]),
@@ -397,7 +405,7 @@ mod tests {
     #[test]
     fn offsets_stand_in_kafkas_columns() {
         let nothing = Position {
-            end: Some(Offset(10)),
+            lag: Some(Lag::new(None, Offset(0)..Offset(10))),
             ..Position::default()
         };
         let positions = [

@@ -3,11 +3,12 @@
 
 use super::watched::Watched;
 use crate::client::{At, Client, Committer, Group, GroupMember, Part, Partitions, Parts, group_by};
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use millstream::sorted::SortedMap;
 use millstream::sys::clock;
 use millstream::types::{LeaderEpoch, Offset, Timestamp};
 use millstream::wire::ErrorCode;
+use millstream_formats::internal::{Lag, Waiting};
 
 /// One partition of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -17,8 +18,8 @@ pub(super) struct Position {
     pub(super) epoch: Option<LeaderEpoch>,
     /// What the client has left with it.
     pub(super) metadata: String,
-    /// Where the log ends; unknown if the partition is gone or has no leader.
-    pub(super) end: Option<Offset>,
+    /// Unknown if the partition is gone or has no leader.
+    pub(super) lag: Option<Lag>,
     /// How long the oldest record that is not consumed has been there, ms; 0 if there is none.
     pub(super) behind_ms: Option<i64>,
     /// When it was committed, where the broker tells.
@@ -29,8 +30,13 @@ pub(super) struct Position {
 
 impl Position {
     /// Records that are not consumed.
-    pub(super) fn lag(&self) -> Option<i64> {
-        Some((self.end?.0 - self.offset?.0).max(0))
+    pub(super) fn records(&self) -> Option<i64> {
+        self.lag?.records()
+    }
+
+    /// The high watermark.
+    pub(super) fn end(&self) -> Option<Offset> {
+        self.lag.map(|lag| lag.end())
     }
 }
 
@@ -59,16 +65,33 @@ pub(super) fn of(
             }
         }
     }
-    add_ends(client, &mut positions)?;
+    add_lags(client, &mut positions)?;
+    let now = clock().wall;
     for (part, told) in watched.of(client, group) {
         if let Some(position) = positions.get_mut(&part)
             && position.offset.unwrap_or(Offset::UNKNOWN) == told.offset
         {
             position.committed = told.committed;
-            position.behind_ms = told.behind_ms;
+            let waiting = match (told.caught_up_at, told.behind_ms) {
+                (Some(end), _) => Some(Waiting::NoneBefore(end)),
+                (None, ms) => ms.map(|ms| Waiting::Since(Timestamp(now.0.saturating_sub(ms)))),
+            };
+            if let Some((lag, waiting)) = position.lag.as_mut().zip(waiting) {
+                lag.learn(waiting);
+            }
         }
     }
-    add_times(client, &mut positions)?;
+    while find_waiting(client, &mut positions)? {}
+    for ((topic, index), position) in &mut positions {
+        position.behind_ms = position.lag.and_then(|lag| lag.age_ms(now));
+        if position.lag.is_some_and(|lag| lag.beyond_end() > 0) {
+            warn(format!(
+                "the offset of group '{}' lies beyond the end of {topic}-{index}, so its consumers may skip records or get \
+                 none; `millstream groups reset` moves it",
+                group.id
+            ));
+        }
+    }
     Ok(positions)
 }
 
@@ -76,8 +99,8 @@ fn owner(member: &GroupMember) -> [String; 3] {
     [&member.id, &member.host, &member.client_id].map(String::clone)
 }
 
-/// Asks where the logs end, as far as there are logs.
-fn add_ends(client: &mut Client, positions: &mut SortedMap<Part, Position>) -> Result<(), Failure> {
+/// Asks where the logs start and end, as far as there are logs.
+fn add_lags(client: &mut Client, positions: &mut SortedMap<Part, Position>) -> Result<(), Failure> {
     for (name, indexes) in parts(positions.keys()) {
         let mut topics = client.topics(Some(&[&name]), false)?;
         let Some(mut topic) = topics.pop().filter(|topic| topic.error.is_none()) else {
@@ -87,73 +110,49 @@ fn add_ends(client: &mut Client, positions: &mut SortedMap<Part, Position>) -> R
             let partition = topic.partition(*index);
             partition.is_ok_and(|partition| partition.leader.is_some())
         };
-        let wanted: SortedMap<i32, At> = indexes
-            .iter()
-            .filter(|index| has_leader(index))
-            .map(|index| (*index, At::Latest))
-            .collect();
-        for (index, end) in client.offsets(&mut topic, &wanted, false)? {
+        let led = Vec::from_iter(indexes.iter().copied().filter(has_leader));
+        let wanted = |at: At| led.iter().map(|index| (*index, at)).collect();
+        let starts = client.offsets(&mut topic, &wanted(At::Earliest), false)?;
+        for (index, end) in client.offsets(&mut topic, &wanted(At::Latest), false)? {
+            let log = starts.get(&index).and_then(|it| it.offset).zip(end.offset);
             if let Some(position) = positions.get_mut(&(name.clone(), index)) {
-                position.end = end.offset;
+                position.lag = log.map(|(start, end)| Lag::new(position.offset, start..end));
             }
         }
     }
     Ok(())
 }
 
-/// Asks the logs for the times that are not known yet.
-fn add_times(
+/// Reads the logs whose first waiting record is not known yet. Returns whether any has only got past markers or a gap.
+fn find_waiting(
     client: &mut Client,
     positions: &mut SortedMap<Part, Position>,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let mut wanted: SortedMap<String, SortedMap<i32, Offset>> = SortedMap::new();
-    for ((topic, index), position) in positions.iter_mut() {
-        match (position.lag(), position.offset) {
-            (Some(0), _) => position.behind_ms = Some(0),
-            (Some(_), Some(offset)) if position.behind_ms.is_none() => {
-                let of_topic = wanted.entry(topic.clone()).or_default();
-                of_topic.insert(*index, offset);
-            }
-            _ => {}
+    for ((topic, index), position) in positions.iter() {
+        if let Some(offset) = position.lag.and_then(|lag| lag.unread_from()) {
+            let of_topic = wanted.entry(topic.clone()).or_default();
+            of_topic.insert(*index, offset);
         }
     }
-    let now = clock().wall;
+    let mut has_more = false;
     for (name, offsets) in wanted {
         let mut topics = client.topics(Some(&[&name]), false)?;
         let Some(topic) = topics.pop().filter(|it| it.error == ErrorCode::NONE) else {
             continue;
         };
-        for (index, written) in client.times(&topic, &offsets)? {
-            if let Some(position) = positions.get_mut(&(name.clone(), index)) {
-                position.behind_ms = Some((now.0 - written.0).max(0));
+        for (index, waiting) in client.waiting(&topic, &offsets)? {
+            let position = positions.get_mut(&(name.clone(), index));
+            if let Some(lag) = position.and_then(|it| it.lag.as_mut()) {
+                lag.learn(waiting);
+                has_more |= lag.unread_from().is_some();
             }
         }
     }
-    Ok(())
+    Ok(has_more)
 }
 
 /// Partitions by their topics.
 pub(super) fn parts<'a>(of: impl IntoIterator<Item = &'a Part>) -> Parts {
     group_by(of.into_iter().cloned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lag_is_known_where_both_ends_are_and_never_negative() {
-        let lag = |offset: Option<i64>, end: Option<i64>| {
-            let position = Position {
-                offset: offset.map(Offset),
-                end: end.map(Offset),
-                ..Position::default()
-            };
-            position.lag()
-        };
-        assert_eq!(lag(Some(3), Some(10)), Some(7));
-        assert_eq!(lag(Some(12), Some(10)), Some(0), "the log was made anew");
-        assert_eq!(lag(None, Some(10)), None);
-        assert_eq!(lag(Some(3), None), None);
-    }
 }

@@ -19,6 +19,8 @@ pub(super) struct Told {
     pub(super) offset: Offset,
     pub(super) committed: Option<Timestamp>,
     pub(super) behind_ms: Option<i64>,
+    /// The log's end, if no record waited before it.
+    pub(super) caught_up_at: Option<Offset>,
 }
 
 /// By group.
@@ -78,6 +80,7 @@ fn read(document: &Value) -> Option<Page> {
                 offset: Offset(it["offset"].as_i64()?),
                 committed: it["committed_ms"].as_i64().map(Timestamp),
                 behind_ms: it["behind_ms"].as_i64(),
+                caught_up_at: (it["log_end"].as_i64().map(Offset)).filter(|_| it["lag"] == 0),
             };
             told.insert(part, known);
         }
@@ -102,6 +105,7 @@ mod tests {
             offset: Offset(5),
             committed: Some(Timestamp(7)),
             behind_ms: None,
+            caught_up_at: None,
         };
         let expected = SortedMap::from([(("t".to_owned(), 1), told)]);
         assert_eq!(page.unwrap()["g"], expected);

@@ -131,7 +131,7 @@ pub fn preview_reset(context: &Context, body: &[u8]) -> Result<Output> {
     #[derive(Deserialize)]
     struct Request {
         group: String,
-        /// Every partition of this topic. If absent, every partition with a committed offset.
+        /// Every partition of this topic. If absent, those of every topic with a committed offset.
         topic: Option<String>,
         to: Reset,
     }
@@ -154,7 +154,9 @@ pub fn preview_reset(context: &Context, body: &[u8]) -> Result<Output> {
         view.topic(topic)?;
     }
     let mut partitions = view.partitions_of(&names);
-    partitions.retain(|(name, index)| topic.is_some() || committed.get(name, *index).is_some());
+    if topic.is_none() && matches!(to, Reset::Shift(_)) {
+        partitions.retain(|(name, index)| committed.get(name, *index).is_some());
+    }
     let starts = view.offsets(&partitions, Place::Start);
     let ends = view.offsets(&partitions, Place::HighWatermark);
     let at_time = match to {

@@ -1,9 +1,11 @@
 //! The list of consumer groups, and one group's members, lag and rebalances.
 
 use super::{Context, Output, Paging, Result, exact, finish, parse};
-use crate::kafka::groups::{group_json, lag, total_lag};
+use crate::kafka::groups::{PerGroup, group_json};
+use crate::kafka::lags::GroupLags;
 use crate::kafka::refusal;
 use crate::kafka::topics::PerPartition;
+use millstream::types::Timestamp;
 use millstream::wire::ErrorCode;
 use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
@@ -50,13 +52,23 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
         });
         groups.retain(|group| committed.contains_key(&group.id));
     }
-    let ends = view.high_watermarks(&committed)?;
-    let lag = |id: &str| total_lag(committed.get(id)?, &ends, share_lags.get(id));
     if paging.sort == "lag" {
-        groups.sort_by_cached_key(|group| lag(&group.id));
+        let ends = view.high_watermarks(&committed)?;
+        let lags = view.lags(&committed, &share_lags, &ends);
+        groups.sort_by_cached_key(|group| lags.get(group.id.as_str())?.known_total());
     }
     let selection = paging.select(groups);
     let described = view.describe_groups(&selection.rows);
+    let consumed = selection.rows.iter().filter_map(|group| {
+        let members = described.get(&group.id).map_or(&[][..], |it| &it.members);
+        let mut offsets = with_assigned(committed.get(&group.id)?, members);
+        (offsets.0).retain(|name, _| topic.as_ref().is_none_or(|it| it == name));
+        Some((group.id.clone(), offsets))
+    });
+    let consumed: PerGroup = consumed.collect();
+    let ends = view.high_watermarks(&consumed)?;
+    let mut lags = view.lags(&consumed, &share_lags, &ends);
+    view.find_waiting(lags.values_mut(), |_, lag| lag.may_be_markers());
     let history = lock(&context.viewer.history);
     let document = selection.document(|group| {
         let topics: Vec<&String> = committed
@@ -64,8 +76,8 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
             .into_iter()
             .flat_map(|offsets| offsets.0.keys())
             .collect();
-        let lags = history.lag_records.get(&group.id);
-        let lags = lags.filter(|_| topic.is_none() && committed.contains_key(&group.id));
+        let series = history.lag_records.get(&group.id);
+        let series = series.filter(|_| topic.is_none() && committed.contains_key(&group.id));
         let mut row = group_json(group);
         row["members"] = described
             .get(&group.id)
@@ -73,8 +85,10 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
             .into();
         row["topics"] = json!(topics[..topics.len().min(3)]);
         row["topic_count"] = topics.len().into();
-        row["lag"] = lag(&group.id).into();
-        row["lags"] = lags.map_or(json!([]), |lags| lags.points());
+        let lags = lags.get(group.id.as_str());
+        row["lag"] = lags.and_then(GroupLags::total).into();
+        row["known_lag"] = lags.and_then(GroupLags::known_total).into();
+        row["lags"] = series.map_or(json!([]), |it| it.points());
         row
     });
     finish(&view, document)
@@ -106,13 +120,11 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
             );
         }
     }
-    // Assigned partitions are shown before their first commit too.
-    let shown = committed.entry(id.clone()).or_default();
-    let offsets = PerPartition(shown.0.clone());
-    for &(topic, index) in owners.keys() {
-        shown.insert(topic, index, -1);
-    }
+    let offsets = committed.remove(&id).unwrap_or_default();
+    committed.insert(id.clone(), with_assigned(&offsets, members));
     let ends = view.high_watermarks(&committed)?;
+    let mut lags = view.lags(&committed, &share_lags, &ends);
+    let mut lags = lags.remove(id.as_str()).unwrap_or_default();
     let share_lags = share_lags.get(&id);
     let windows = match group.described_as() {
         GroupKind::Share => view.share_windows(&id),
@@ -122,30 +134,35 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         .iter()
         .map(|it| ((it.topic.as_str(), it.partition), it))
         .collect();
-    let lag_of = |topic: &str, index| lag((topic, index), &offsets, &ends, share_lags);
     let rows = committed
         .values()
         .flat_map(PerPartition::iter)
         .map(|(topic, index, _)| (topic, index));
     let mut rows: Vec<(&str, i32)> = rows.filter(|(topic, _)| paging.matches(topic)).collect();
     if paging.sort == "lag" {
-        rows.sort_by_cached_key(|&(topic, index)| lag_of(topic, index));
+        rows.sort_by_cached_key(|&(topic, index)| lags.records(topic, index));
     }
     let selection = paging.select(rows);
-    let lagging = selection
-        .rows
-        .iter()
-        .filter(|&&(topic, index)| lag_of(topic, index) > Some(0));
-    let lagging =
-        lagging.filter_map(|&(topic, index)| Some((topic, index, offsets.get(topic, index)?)));
-    let timestamps = view.timestamps(&lagging.collect::<Vec<_>>());
+    view.find_waiting([&mut lags], |id, lag| {
+        lag.may_be_markers() || selection.rows.contains(&id)
+    });
+    for (topic, index, _) in offsets.iter() {
+        if lags
+            .of(topic, index)
+            .is_some_and(|lag| lag.beyond_end() > 0)
+        {
+            view.warn(format!(
+                "The committed offset lies beyond the end of {topic}-{index}."
+            ));
+        }
+    }
     let diagnostics = view.diagnostics([group.coordinator.0], Sections::REBALANCES, Some(&id));
     let now_ms = wall_ms();
 
     let mut document = group_json(&group);
     document["table"] = selection.document(|&(topic, index)| {
-        let records = lag_of(topic, index);
-        let age_ms = timestamps.get(topic, index).map(|ms| (now_ms - ms).max(0));
+        let records = lags.records(topic, index);
+        let age_ms = (lags.of(topic, index)).and_then(|lag| lag.age_ms(Timestamp(now_ms)));
         let window = windows.get(&(topic, index)).copied();
         // Of the members that share a partition, the holder of the oldest record is shown.
         let holder = window.and_then(|window| window.oldest.as_ref()?.member.as_ref());
@@ -169,7 +186,8 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     document["assignor"] = json!(described.as_ref().map(|group| &group.assignor));
     document["members"] = members.iter().map(member_json).collect();
     document["topics"] = offsets.0.keys().map(String::as_str).collect();
-    document["lag"] = total_lag(&offsets, &ends, share_lags).into();
+    document["lag"] = lags.total().into();
+    document["known_lag"] = lags.known_total().into();
     document["rebalances"] = json!(
         diagnostics
             .get(&group.coordinator.0)
@@ -182,6 +200,17 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         .map_or(Value::Array(Vec::new()), |lags| lags.points());
     document["lag_seconds"] = history.watch(&id).points();
     finish(&view, document)
+}
+
+/// The committed offsets, and -1 for each assigned partition before its first commit.
+fn with_assigned(committed: &PerPartition, members: &[GroupMember]) -> PerPartition {
+    let mut offsets = PerPartition(committed.0.clone());
+    for (topic, indexes) in members.iter().flat_map(|member| &member.assigned) {
+        for index in indexes {
+            offsets.insert(topic, *index, committed.get(topic, *index).unwrap_or(-1));
+        }
+    }
+    offsets
 }
 
 fn window_json(window: &SharePartitionWindow) -> Value {

@@ -150,33 +150,6 @@ impl View<'_> {
     }
 }
 
-/// Records from a committed offset to the high watermark. A share group has its own lags, which leave out finished
-/// records.
-pub fn lag(
-    (topic, index): (&str, i32),
-    committed: &PerPartition,
-    ends: &PerPartition,
-    share_lags: Option<&PerPartition>,
-) -> Option<i64> {
-    if let Some(lags) = share_lags {
-        return lags.get(topic, index);
-    }
-    let (offset, end) = (committed.get(topic, index)?, ends.get(topic, index)?);
-    Some(end.saturating_sub(offset).max(0))
-}
-
-/// The lag of a group, unless it has no offsets or the lag of a partition is unknown.
-pub fn total_lag(
-    committed: &PerPartition,
-    ends: &PerPartition,
-    share_lags: Option<&PerPartition>,
-) -> Option<i64> {
-    committed.iter().next()?;
-    committed.iter().try_fold(0i64, |sum, (topic, index, _)| {
-        Some(sum.saturating_add(lag((topic, index), committed, ends, share_lags)?))
-    })
-}
-
 fn by_coordinator(groups: &[ListedGroup]) -> SortedMap<i32, Vec<&ListedGroup>> {
     group_by(groups.iter().map(|group| (group.coordinator.0, group)))
 }

@@ -2,6 +2,7 @@
 
 mod events;
 pub mod groups;
+pub mod lags;
 pub mod records;
 pub mod scan;
 pub mod share_groups;

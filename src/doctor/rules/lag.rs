@@ -7,6 +7,8 @@ use super::Kind;
 use crate::finding::Finding;
 use crate::observation::{Group, Observation, Partition, RETENTION_WARNING, Topic};
 use crate::text::{count, duration, size};
+use millstream_formats::internal::Lag;
+use millstream_formats::types::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A smaller lag is never reported as growing.
@@ -33,15 +35,36 @@ impl Position<'_> {
         self.commits[self.commits.len() - 1]
     }
 
-    /// The records below `offset` that were there before the interval and are still unread. One is ignored, since it may
-    /// be a transaction marker, which not all clients commit past.
+    /// The lag in a log that ends at that offset.
+    fn lag(&self, end: i64) -> Lag {
+        let start = self.partition.start.unwrap_or(0);
+        Lag::new(Some(Offset(self.committed())), Offset(start)..Offset(end))
+    }
+
+    /// The lag at the last sample.
+    fn last_lag(&self) -> Lag {
+        self.lag(self.partition.ends[self.commits.len() - 1])
+    }
+
+    /// The records below `offset` that were there before the interval and are still unread.
     fn unread_below(&self, offset: i64) -> Option<i64> {
-        Some(offset.min(self.partition.ends[0]) - self.committed()).filter(|unread| *unread > 1)
+        let lag = self.lag(offset.min(self.partition.ends[0]));
+        lag.records().filter(is_more_than_a_marker)
+    }
+
+    /// The records that were there before the interval, and were deleted unread.
+    fn deleted(&self) -> Option<i64> {
+        Some(self.lag(self.partition.ends[0]).deleted()).filter(is_more_than_a_marker)
     }
 
     fn unread_bytes(&self) -> Option<f64> {
         self.partition.estimate_bytes(self.unread_below(i64::MAX)?)
     }
+}
+
+/// A single offset may be a transaction marker, which not all clients commit past. Once it is deleted, no fetch can tell.
+fn is_more_than_a_marker(offsets: &i64) -> bool {
+    *offsets > 1
 }
 
 /// The topics that a stable group reads. It keeps the offsets of those that it has unsubscribed from until they expire.
@@ -106,7 +129,7 @@ fn growth(seen: &Observation, group: &Group, position: &Position<'_>) -> Option<
     let (ends, commits, name) = (&position.partition.ends, position.commits, &position.name);
     let produced = position.partition.growth(0, ends.len() - 1)?;
     let rate = produced as f64 / seen.seconds();
-    let lag = ends[ends.len() - 1] - position.committed();
+    let lag = position.last_lag().records()?;
     if produced <= 0 || lag < LAG_RECORDS_MIN {
         return None;
     }
@@ -142,6 +165,29 @@ fn growth(seen: &Observation, group: &Group, position: &Position<'_>) -> Option<
     }
 }
 
+pub(super) fn beyond_end(seen: &Observation) -> Vec<Finding> {
+    let findings = seen.groups.iter().filter_map(|(id, group)| {
+        let evidence = positions(seen, group).filter_map(|position| {
+            let (name, committed, lag) = (&position.name, position.committed(), position.last_lag());
+            (lag.beyond_end() > 0)
+                .then(|| format!("{name}: the offset is {committed}, and the log ends at {}", lag.end()))
+        });
+        let evidence: Vec<String> = evidence.collect();
+        let problem = format!("Group {id} has committed an offset beyond the end of a partition.");
+        (!evidence.is_empty()).then(|| {
+            Finding::new(Kind::OffsetBeyondEnd, id, problem)
+                .critical_if(!group.members().is_empty())
+                .evidence(evidence)
+                .fix(
+                    "Its consumers may skip records, or get none until the log reaches that offset. Stop them, and move the \
+                     offset with `millstream groups reset`.",
+                    &[],
+                )
+        })
+    });
+    findings.collect()
+}
+
 pub(super) fn near_retention(seen: &Observation) -> Vec<Finding> {
     let findings = seen.groups.iter().filter_map(|(id, group)| {
         let (mut lost, mut at_risk, mut settings) = (Vec::new(), Vec::new(), Vec::new());
@@ -152,7 +198,7 @@ pub(super) fn near_retention(seen: &Observation) -> Vec<Finding> {
             if by_time.is_none() && by_size.is_none() {
                 continue;
             }
-            if let Some(records) = partition.start.and_then(|start| position.unread_below(start)) {
+            if let Some(records) = position.deleted() {
                 lost.push(format!("{name}: {} deleted unread", count(records, "record")));
                 settings.extend(by_time.map(|_| ("topic", "retention.ms")));
                 settings.extend(by_size.map(|_| ("topic", "retention.bytes")));

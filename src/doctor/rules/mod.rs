@@ -80,6 +80,8 @@ kinds! {
     LagNearRetention "lag_near_retention" LagNearRetention Warning "group";
     /// Retention has deleted records that a group had not read
     UnreadRecordsDeleted "unread_records_deleted" LagNearRetention Warning "group";
+    /// A group's committed offset lies beyond the end of its partition
+    OffsetBeyondEnd "offset_beyond_end" LagNearRetention Warning "group";
     /// A group's unread records on one broker add up to at least half of that broker's memory\*
     LagBeyondPageCache "lag_beyond_page_cache" LagBeyondPageCache Warning "group";
     /// Fetches miss the page cache. This is detected only on connections without TLS\*
@@ -198,6 +200,7 @@ const RULES: &[fn(&Observation) -> Vec<Finding>] = &[
     groups::poll_timeouts,
     lag::growing,
     lag::near_retention,
+    lag::beyond_end,
     lag::beyond_page_cache,
     clients::reading_from_disk,
     topics::hot_partitions,

@@ -6,7 +6,7 @@
 
 mod administration;
 mod groups;
-mod left_behind;
+pub mod left_behind;
 mod offsets;
 mod producing;
 mod reading;

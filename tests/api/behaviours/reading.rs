@@ -282,6 +282,38 @@ fn behaviour_12_the_end_of_a_log_is_reached_although_its_last_batch_has_no_recor
     broker.stop();
 }
 
+/// kafka-go goes on after the last record that it got, and starts over at a response that has only an emptied batch.
+#[test]
+fn behaviour_12_every_response_to_kafka_go_has_a_new_record() {
+    let directory = Directory::new();
+    let segments = [
+        (
+            0,
+            vec![
+                thinned(0, 2, "a"),
+                emptied(3, 3, (7, 0, 0)),
+                thinned(4, 6, "b"),
+            ],
+        ),
+        (7, vec![thinned(7, 9, "c"), emptied(10, 10, (8, 0, 0))]),
+        (11, vec![]),
+    ];
+    let (broker, topic) = left_behind::start(&directory, &segments, Some(11));
+    let mut client = broker.client();
+    let mut fetch = |offset| {
+        let mut fetched = client.fetch_all(10, &fetch_request(&topic, &[(0, offset)]));
+        let records = fetched.remove(0).records;
+        (values(records), records.is_empty())
+    };
+    for (offset, value) in [(0, "a"), (1, "b"), (5, "c")] {
+        assert_eq!(fetch(offset).0, [value]);
+    }
+    assert!(fetch(8).1 && fetch(10).1);
+    broker.client().append(&topic, 0, batch(&["d"]));
+    assert_eq!(fetch(8).0, ["d"]);
+    broker.stop();
+}
+
 /// kafkajs allows 100 ms beyond the wait, kafka-go a quarter of it. The machine may be busy: what
 /// counts is the quickest third of the answers.
 #[test]

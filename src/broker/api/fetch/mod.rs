@@ -214,8 +214,10 @@ pub(super) fn begin(
         isolation,
         replicas: match &*request.rack_id {
             _ if follower.is_some() => Replicas::Leader,
-            "" => replicas(head.version),
-            _ if !context.config.replication.sends_to_racks => replicas(head.version),
+            "" => replicas(head.version, request.session_epoch),
+            _ if !context.config.replication.sends_to_racks => {
+                replicas(head.version, request.session_epoch)
+            }
             rack => Replicas::InRack(rack.into()),
         },
         follower,
@@ -241,9 +243,11 @@ fn exceeds_cluster(image: &Image, partitions: usize) -> bool {
 }
 
 /// Whom a client reads that speaks this version. Since 11 it can be told where else to read.
-fn replicas(version: i16) -> Replicas {
+/// kafka-go speaks version 10 without a session.
+fn replicas(version: i16, session_epoch: i32) -> Replicas {
     match version {
         11.. => Replicas::Any,
+        10 if session_epoch == FINAL_EPOCH => Replicas::LeaderWithRecords,
         _ => Replicas::Leader,
     }
 }

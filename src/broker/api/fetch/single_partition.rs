@@ -1,7 +1,7 @@
 //! Fetch of one partition outside of a session: the shorter way from [`wire::SingleFetch`], and to the answer where
 //! that tells of no error. What lies between is any fetch's.
 
-use super::session::Key;
+use super::session::{FINAL_EPOCH, Key};
 use super::{Access, Fetch, FetchPart, SessionPart, Terms, replicas};
 use crate::api::request::{Context, Head, Progress, isolation, partition_of};
 use crate::io::Pieces;
@@ -59,7 +59,7 @@ pub(in crate::api) fn begin(context: &mut Context<'_>, frame: &Pieces) -> Option
     };
     let terms = Terms {
         isolation,
-        replicas: replicas(request.head.version),
+        replicas: replicas(request.head.version, FINAL_EPOCH),
         follower: None,
         access: Access::PerTopic,
         bytes_max,

@@ -230,7 +230,8 @@ fn sifting_finds_the_batches_with_records_between_those_without() {
     emptied[57..61].fill(0);
     let (empty, full) = (emptied.len() as u64, whole.len() as u64);
     let log = [&emptied[..], &emptied, &whole, &whole, &emptied, &whole].concat();
-    let sift = |position, length| sift(&Bytes(&log), position, length).expect("it can be read");
+    let sift =
+        |position, length| sift(&Bytes(&log), position, length, Offset(0)).expect("it can be read");
     let batches = |position, length| Sifted::Batches {
         position,
         length,
@@ -249,7 +250,8 @@ fn sifting_finds_the_batches_with_records_between_those_without() {
     assert_eq!(sift(behind, end - behind), batches(behind + empty, full));
     assert_eq!(sift(0, 2 * empty), Sifted::Emptied { next: Offset(6) });
     // What is damaged is not hidden.
-    let damaged = crate::log::sift(&Bytes(&[0xff; 200]), 0, 200).expect("it can be read");
+    let damaged =
+        crate::log::sift(&Bytes(&[0xff; 200]), 0, 200, Offset(0)).expect("it can be read");
     let as_it_is = Sifted::Batches {
         position: 0,
         length: 200,

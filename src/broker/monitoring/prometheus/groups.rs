@@ -39,11 +39,11 @@ pub(super) const METRICS: Table = metric_table! { scrape: Scrape => Text;
             "Records that a group has not consumed, in all topics."
             => scrape.lags.groups.iter().map(|(id, group)| (id, group.records.map(|it| it as f64)));
     }
-    /// Committed offsets whose lag is unknown, because the partition's leader did not answer within two seconds. The sums
-    /// of lag are absent meanwhile
+    /// Committed offsets whose lag is unknown, because the partition's leader did not answer within two seconds, or
+    /// because they lie beyond the log's end. The sums of lag are absent meanwhile
     ConsumerGroups {
         Gauge millstream_consumergroup_lag_unknown
-            "Committed offsets whose lag is unknown, because no leader reported the log's end."
+            "Committed offsets whose lag is unknown, because no leader reported the log's end, or they lie beyond it."
             => scrape.lags.unknown;
     }
     ConsumerGroups {

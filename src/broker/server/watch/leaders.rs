@@ -6,7 +6,6 @@
 use crate::api::origin::LAG_CLIENT_ID;
 use crate::config::{Address, ListenerSpec};
 use crate::limits::GROUP_STANDINGS_PER_PAGE;
-use crate::log::{Source, time_at};
 use crate::metadata::Image;
 use crate::metrics::TransactionReport;
 use crate::monitoring::{Cluster, LocalLog};
@@ -14,13 +13,14 @@ use crate::server::outbound::{Outbound, Reply, time_left};
 use crate::shard::address_of;
 use crate::sorted::SortedMap;
 use crate::sys::monotonic_us;
-use crate::types::{Few, NodeId, Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Few, NodeId, Offset, PartitionId, ShardId};
 use crate::wire::{
     Body, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ListOffsetsPartition,
     ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic, Records,
 };
 use crossbeam_channel::{Sender, unbounded};
-use std::io::{self, Read};
+use millstream_formats::internal::Waiting;
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -28,6 +28,8 @@ use std::sync::Arc;
 const QUERY_US_MAX: u64 = 2_000_000;
 /// The bytes that one query receives from one leader.
 const QUERY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Enough for a run of markers and the header behind it. The first batch of a response is complete whatever the limits.
+const FETCH_BYTES: i32 = 4096;
 const LIST_OFFSETS_VERSION: i16 = 6;
 /// The first version with topic ids.
 const FETCH_VERSION: i16 = 13;
@@ -111,7 +113,7 @@ impl Cluster for Leaders {
         &self,
         image: &Arc<Image>,
         records: &[(PartitionId, Offset)],
-    ) -> Vec<((PartitionId, Offset), Timestamp)> {
+    ) -> Vec<((PartitionId, Offset), Waiting)> {
         self.query(
             image,
             records,
@@ -247,19 +249,18 @@ impl Connection {
         Ok(offsets)
     }
 
-    fn timestamp(&mut self, id: PartitionId, offset: Offset) -> io::Result<Option<Timestamp>> {
-        // The first batch of a response is complete whatever the limits, and no other is needed.
+    fn timestamp(&mut self, id: PartitionId, offset: Offset) -> io::Result<Option<Waiting>> {
         let request = FetchRequest {
             replica_id: CONSUMER,
             max_wait_ms: 0,
             min_bytes: 0,
-            max_bytes: 1,
+            max_bytes: FETCH_BYTES,
             topics: Few::from_iter([FetchTopic {
                 topic_id: id.topic,
                 partitions: Few::from_iter([FetchPartition {
                     partition: id.index.0,
                     fetch_offset: offset.0,
-                    partition_max_bytes: 1,
+                    partition_max_bytes: FETCH_BYTES,
                     ..Default::default()
                 }]),
                 ..Default::default()
@@ -277,29 +278,12 @@ impl Connection {
             Records::Bytes(bytes) => Some(&bytes[..]),
             Records::Null | Records::Hole(_) => None,
         });
-        let timestamp = batch.and_then(|batch| time_at(&Fetched(batch), 0, offset).ok()?);
-        Ok(timestamp.filter(|timestamp| timestamp.0 >= 0))
+        Ok(batch.and_then(|batch| Waiting::among(batch, offset)))
     }
 
     fn call<'a>(&mut self, version: i16, request: &impl Body<'a>) -> io::Result<Reply> {
         let reply = self.outbound.call(version, request, self.bytes_left)?;
         self.bytes_left -= reply.frame.len();
         Ok(reply)
-    }
-}
-
-/// Fetched batches, read like a segment.
-struct Fetched<'a>(&'a [u8]);
-
-impl Source for Fetched<'_> {
-    fn length(&self) -> u64 {
-        self.0.len() as u64
-    }
-
-    fn read_at(&self, position: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.0
-            .get(position as usize..)
-            .unwrap_or_default()
-            .read(into)
     }
 }

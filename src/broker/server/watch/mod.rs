@@ -14,10 +14,11 @@ use crate::metrics::{FETCH_OF_FOLLOWER, ShardReport, TransactionReport};
 use crate::monitoring::{AskReports, Node, Watched};
 use crate::sorted::SortedSet;
 use crate::sys::{Waker, clock, monotonic_us};
-use crate::types::{Now, Offset, PartitionId, ShardId, Timestamp};
+use crate::types::{Now, Offset, PartitionId, ShardId};
 use crate::wire::{ApiKey, ErrorCode};
 use crossbeam_channel::{Sender, bounded};
 use leaders::Leaders;
+use millstream_formats::internal::Waiting;
 use rooms::Rooms;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -255,7 +256,7 @@ fn parts(places: &[(PartitionId, Offset)]) -> Vec<TimePart> {
 }
 
 /// The answers in the order of `count` questions.
-fn in_order(count: usize, told: &Times) -> Vec<Option<Timestamp>> {
+fn in_order(count: usize, told: &Times) -> Vec<Option<Waiting>> {
     let mut times = vec![None; count];
     for (index, time) in told {
         if let Some(place) = times.get_mut(*index as usize) {

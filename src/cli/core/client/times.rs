@@ -6,6 +6,7 @@ use millstream::log::{Source, time_at};
 use millstream::sorted::SortedMap;
 use millstream::types::{NodeId, Offset, Timestamp};
 use millstream_client::internal::{FetchLimits, Wanted};
+use millstream_formats::internal::Waiting;
 use std::io::{self, Read};
 
 const LIMITS: FetchLimits = FetchLimits {
@@ -24,6 +25,24 @@ impl Client {
         topic: &TopicState,
         wanted: &SortedMap<i32, Offset>,
     ) -> Result<SortedMap<i32, Timestamp>, Failure> {
+        self.look_at_batches(topic, wanted, time_in)
+    }
+
+    /// Like [`Client::times`], but what waits there for a consumer, which gets no transaction markers.
+    pub fn waiting(
+        &mut self,
+        topic: &TopicState,
+        wanted: &SortedMap<i32, Offset>,
+    ) -> Result<SortedMap<i32, Waiting>, Failure> {
+        self.look_at_batches(topic, wanted, Waiting::among)
+    }
+
+    fn look_at_batches<T>(
+        &mut self,
+        topic: &TopicState,
+        wanted: &SortedMap<i32, Offset>,
+        look: fn(&[u8], Offset) -> Option<T>,
+    ) -> Result<SortedMap<i32, T>, Failure> {
         let mut left = wanted.clone();
         let mut found = SortedMap::new();
         // An answer has the first batch of one partition at least, and of as many as there is room for.
@@ -48,8 +67,7 @@ impl Client {
                     } else if !answer.bytes.is_empty()
                         && let Some(offset) = left.remove(&answer.partition)
                     {
-                        let time = time_in(&answer.bytes, offset);
-                        found.extend(time.map(|time| (answer.partition, time)));
+                        found.extend(look(&answer.bytes, offset).map(|it| (answer.partition, it)));
                     }
                 }
             }

@@ -13,7 +13,7 @@ import { badge, button, card, client, empty, filter, header, link, pagedTable, p
 /** @import {Page} from "../main.js" */
 /** @import {Selection} from "../widgets.js" */
 /**
- * @typedef {{id: string, state: string, kind: string, coordinator: number, lag: number | null, lags: Point[],
+ * @typedef {{id: string, state: string, kind: string, coordinator: number, lag: number | null, known_lag: number | null, lags: Point[],
  *   topics: string[]}} Common
  * @typedef {Common & {members: number | null, topic_count: number}} Summary
  * @typedef {{in_flight: number, delayed: number, blocked: boolean, dead_letter_error: string | null,
@@ -25,6 +25,12 @@ import { badge, button, card, client, empty, filter, header, link, pagedTable, p
  * @typedef {Common & {now_ms: number, assignor: string | null, members: Member[], table: Selection<Partition>,
  *   rebalances: Rebalance[] | null, lag_seconds: Point[], warnings: string[]}} Group
  */
+
+/**
+ * A lower bound if the lag of a partition is unknown.
+ * @param {{lag: number | null, known_lag: number | null}} group
+ */
+const totalLag = ({ lag, known_lag: known }) => (lag === null && known ? `at least ${count(known)}` : count(lag));
 
 /** What a partition's leader reports of a share group. */
 const WINDOW_COLUMNS = [
@@ -82,7 +88,7 @@ export function groupTable(page, selection, nothing) {
       { title: "Topics", class: "optional", cell: topics },
       { title: "Members", class: "number optional", cell: (group) => count(group.members) },
       { title: "Coordinator", class: "number optional", cell: (group) => group.coordinator },
-      { title: "Lag", sort: "lag", class: "number", cell: (group) => count(group.lag) },
+      { title: "Lag", sort: "lag", class: "number", cell: totalLag },
       { title: "Trend", class: "optional", cell: (group) => sparkline(group.lags) },
     ], selection, nothing));
 }
@@ -115,7 +121,7 @@ function group(page, group, events) {
     }),
     warnings([...group.warnings, ...[...deadLetterErrors].map((error) => `Dead letters cannot be written: ${error}`)]),
     tiles([
-      { label: "Lag", value: count(group.lag), detail: "records" },
+      { label: "Lag", value: totalLag(group), detail: "records" },
       { label: "Time lag", value: duration(lagMs), detail: "oldest unread record" },
       { label: "Members", value: count(members.length) },
       { label: "Partitions", value: count(partitions.total) },

@@ -27,8 +27,9 @@ use crate::mail::{OffsetResult, Outbox, ReadResult};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::store::Scan;
-use crate::types::{Now, Offset, PartitionId, Timestamp};
+use crate::types::{Now, Offset, PartitionId};
 use bytes::BytesMut;
+use millstream_formats::internal::Waiting;
 use std::ops::Range;
 
 /// The read of a coordinator that loads its state, with its partition and the number of the load.
@@ -38,7 +39,7 @@ type InternalRead = ((PartitionId, u64), ReadResult);
 pub(crate) struct Readers {
     reads: Gathers<ReadResult>,
     offsets: Gathers<OffsetResult>,
-    times: Gathers<Option<Timestamp>>,
+    times: Gathers<Option<Waiting>>,
     /// Look-ups that wait for a segment to be opened, by slot and base offset.
     awaiting_segment: SortedMap<(PartitionSlot, Offset), Vec<LookUp>>,
     /// Look-ups that wait for headers, by slot and the store's operation.

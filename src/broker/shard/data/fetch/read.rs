@@ -33,6 +33,8 @@ pub(crate) struct LookUp {
     pub(super) want: Want,
     /// Batches without records, passed over on the way here.
     emptied: Option<Slice>,
+    /// See [`Replicas::LeaderWithRecords`].
+    needs_records: bool,
     /// A follower may answer it, even if another replica asks.
     is_for_any_replica: bool,
     /// A follower asks for these records again, perhaps because it has rejected them.
@@ -91,6 +93,7 @@ impl LookUp {
             want,
 
             emptied: None,
+            needs_records: false,
             is_for_any_replica: false,
             is_repeated: false,
             begins_late: false,
@@ -239,7 +242,8 @@ impl Readers {
             isolation,
         };
         let lookup = LookUp {
-            is_for_any_replica: *replicas != Replicas::Leader,
+            is_for_any_replica: matches!(replicas, Replicas::Any | Replicas::InRack(_)),
+            needs_records: matches!(replicas, Replicas::LeaderWithRecords),
             ..LookUp::new(to, want)
         };
         match slot {
@@ -346,7 +350,10 @@ impl Readers {
                 return self.submit(
                     partitions.env_mut(),
                     (id, log_dir),
-                    Sift { range },
+                    Sift {
+                        range,
+                        offset: lookup.want.offset,
+                    },
                     out,
                     move |readers: &mut Readers, partitions, _, sifted, out| {
                         readers.sifted(partitions, Sifting { id, lookup, slice }, sifted, out);
@@ -509,7 +516,9 @@ impl Readers {
             Ok(Sifted::Emptied { next }) => {
                 lookup.want.offset = next;
                 slice.range.length = slice.range.length.min(slice.first_batch);
-                lookup.emptied.get_or_insert(slice);
+                if !lookup.needs_records {
+                    lookup.emptied.get_or_insert(slice);
+                }
                 self.look_up(partitions, slot, lookup, out);
             }
             Err(error) => {
@@ -702,7 +711,9 @@ impl Partitions {
         replicas: &Replicas,
     ) -> Result<PartitionSlot, ErrorCode> {
         match replicas {
-            Replicas::Leader => self.check_leader(part.partition, part.epoch),
+            Replicas::Leader | Replicas::LeaderWithRecords => {
+                self.check_leader(part.partition, part.epoch)
+            }
             Replicas::Any | Replicas::InRack(_) => self.check_replica(part.partition, part.epoch),
         }
     }

@@ -8,13 +8,17 @@ use crate::mail::{Answer, Inspected, Outbox, ReadResult, TimePart};
 use crate::shard::data::partitions::Partitions;
 use crate::store::Want;
 use crate::store::jobs::TellTime;
-use crate::types::{Offset, ReturnTo, Timestamp};
+use crate::types::{Offset, ReturnTo};
+use millstream_formats::internal::Waiting;
 use std::io;
 
 const LOG_TARGET: &str = "millstream::shard::data::readers::times";
 
+/// Enough for a run of markers and the header behind it. The first batch comes whole.
+const READ_BYTES: u64 = 4096;
+
 impl Readers {
-    /// Answers when the records at these places were written.
+    /// Answers what waits for a consumer at these places.
     pub(crate) fn times(
         &mut self,
         partitions: &mut Partitions,
@@ -35,13 +39,12 @@ impl Readers {
             let (partition, env) = partitions.slot_with_env(slot);
             if partition.store.log().is_remote_only(part.offset) {
                 let time = latest_time_of(partition, env, part.offset);
-                self.time_told(gather, part.index, time, out);
+                self.time_told(gather, part.index, time.map(Waiting::Since), out);
                 continue;
             }
             let want = Want {
                 offset: part.offset,
-                // The first batch comes whole, and there is no need of more.
-                bytes_max: 1,
+                bytes_max: READ_BYTES,
                 isolation: Isolation::ReadUncommitted,
             };
             let index = part.index;
@@ -84,7 +87,7 @@ impl Readers {
         &mut self,
         gather: u64,
         index: u32,
-        read: io::Result<Option<Timestamp>>,
+        read: io::Result<Option<Waiting>>,
         out: &mut Outbox,
     ) {
         // The segment may have been deleted meanwhile. If the disk has failed, produces and fetches
@@ -96,8 +99,7 @@ impl Readers {
         self.time_told(gather, index, time, out);
     }
 
-    fn time_told(&mut self, gather: u64, index: u32, time: Option<Timestamp>, out: &mut Outbox) {
-        let time = time.filter(|time| time.0 >= 0);
+    fn time_told(&mut self, gather: u64, index: u32, time: Option<Waiting>, out: &mut Outbox) {
         if let Some((to, parts)) = self.times.add(gather, index, time) {
             out.answer(to, Answer::Inspected(Inspected::Times(parts.into_vec())));
         }
