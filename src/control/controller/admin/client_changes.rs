@@ -36,6 +36,7 @@ pub struct ClientResult {
     pub(crate) answer: AdminAnswer,
     pub(crate) throttle_time_ms: i32,
     requester: Requester,
+    client_id: Option<Arc<str>>,
     is_audited: bool,
     changes: Vec<String>,
 }
@@ -103,9 +104,9 @@ impl ActiveController {
         let ClientChange {
             mut ask,
             requester,
+            client_id,
             is_audited,
             quota,
-            ..
         } = change;
         let (mut records, mut answer) = match self.decide(now, config, from, ask.clone()) {
             (records, Then::Answer(_, answer)) => (records, answer),
@@ -136,6 +137,7 @@ impl ActiveController {
             answer,
             throttle_time_ms,
             requester,
+            client_id,
             is_audited,
             changes: Vec::new(),
         };
@@ -149,7 +151,8 @@ impl ActiveController {
     /// Names the client in the events and the audit log of these records.
     pub(crate) fn attribute(&mut self, now: Now, records: &[Record], result: &mut ClientResult) {
         let image = &self.state.image;
-        (self.events).extend(events::of_change(now, image, records, &result.requester));
+        let client = (&result.requester, result.client_id.as_deref());
+        (self.events).extend(events::of_change(now, image, records, client));
         if result.is_audited {
             let changes = records.iter().filter_map(|it| audit::describe(image, it));
             result.changes.extend(changes);

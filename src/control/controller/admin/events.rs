@@ -7,6 +7,7 @@ use crate::security::Requester;
 use crate::sorted::SortedMap;
 use crate::types::{NodeId, Now, PartitionIndex};
 use crate::wire::{ConfigRecord, PartitionChangeRecord};
+use millstream_client::diagnostics::clip;
 use millstream_client::internal::{DECOMMISSION, Event, EventKind, MAINTENANCE};
 use millstream_formats::internal::ColdSort;
 
@@ -27,7 +28,7 @@ pub(super) fn of_change(
     now: Now,
     image: &Image,
     records: &[Record],
-    requester: &Requester,
+    (requester, client_id): (&Requester, Option<&str>),
 ) -> Vec<Event> {
     let is_small = records.len() <= EVENTS_PER_CAUSE_MAX;
     // A topic's creation comes before its settings.
@@ -44,6 +45,10 @@ pub(super) fn of_change(
             && matches!(subject, Subject::Topic(name) if name.starts_with("__"))
         {
             continue;
+        }
+        // A forwarded automatic creation is a CreateTopics request too, so only its client tells it from a deliberate one.
+        if let ("create_topic", Some(id)) = (cause, client_id) {
+            text = format!("{text} for client {:?}", clip(id));
         }
         let texts = changes.entry((cause == "config", cause)).or_default();
         if texts.len() >= EVENTS_PER_CAUSE_MAX && !texts.contains_key(&text) {
