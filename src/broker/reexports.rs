@@ -67,10 +67,9 @@ pub mod metadata {
         check_directories, check_state, check_topic_name, client_quota, coordinating_partition,
         cordon_directories, create_topics, delete_topics, describe_client_quotas, encode_batch,
         encode_control_batch, grow_topics, is_left_of_snapshot, leader_change, leftover_quotas,
-        parse_snapshot_name, place_replicas, put_batches, read_bootstrap, register_broker,
-        registered_endpoints, registered_features, registration_change, snapshot_name,
-        snapshot_records, start, stop, supported_features, topic_id, unregister_broker,
-        update_features, write_bootstrap,
+        parse_snapshot_name, put_batches, read_bootstrap, register_broker, registered_endpoints,
+        registered_features, registration_change, snapshot_name, snapshot_records, start, stop,
+        supported_features, topic_id, unregister_broker, update_features, write_bootstrap,
     };
 
     /// What each `metadata.version` allows.

@@ -60,7 +60,8 @@ pub(super) fn skewed_leaders(seen: &Observation) -> Vec<Finding> {
     let finding = finding.evidence(evidence);
     vec![match is_skewed(&preferred) {
         true => finding.fix(
-            "The preferred replicas are uneven too. `millstream cluster balance` plans other ones.",
+            "The preferred replicas are uneven too. `millstream cluster balance` plans other ones, and \
+             `millstream cluster balance --enable --wait` spreads them.",
             &[],
         ),
         false => finding.fix(

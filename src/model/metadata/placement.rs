@@ -39,16 +39,41 @@ impl Load {
     }
 }
 
+/// What the earlier topics of a request have added, which the image lacks.
+#[derive(Default)]
+pub(super) struct Placed {
+    topics: usize,
+    loads: SortedMap<NodeId, Load>,
+    /// By preferred leader and follower.
+    shared: SortedMap<(NodeId, NodeId), u32>,
+}
+
+impl Placed {
+    /// Adds the new partitions of one topic.
+    pub(super) fn add(&mut self, assignment: &[Vec<NodeId>]) {
+        self.topics += 1;
+        for (leader, followers) in assignment.iter().filter_map(|it| it.split_first()) {
+            let load = self.loads.entry(*leader).or_default();
+            (load.leaders, load.replicas) = (load.leaders + 1, load.replicas + 1);
+            for follower in followers {
+                self.loads.entry(*follower).or_default().replicas += 1;
+                *self.shared.entry((*leader, *follower)).or_insert(0) += 1;
+            }
+        }
+    }
+}
+
 /// Places so many partitions with so many replicas each, the preferred leader first.
 ///
 /// # Errors
 /// INVALID_REPLICATION_FACTOR.
-pub fn place_replicas(
+pub(super) fn place_replicas(
     image: &Image,
+    request: &Placed,
     partitions: usize,
     replicas: usize,
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
-    let mut candidates = candidates(image);
+    let mut candidates = candidates(image, request);
     let refuse = |mut why: String| {
         if let Some(id) = image.brokers_to_decommission().next() {
             why += &format!(" Broker {id} is being decommissioned.");
@@ -78,7 +103,7 @@ pub fn place_replicas(
     let has_choice = replicas < candidates.len();
     // A topic's last leaders get the followers that are left, so the order of the leaders changes from topic to topic.
     let rotation = match has_choice && candidates.iter().all(is_busy) {
-        true => image.topic_count(),
+        true => image.topic_count() + request.topics,
         false => 0,
     };
     let mut placed = Vec::with_capacity(partitions);
@@ -98,7 +123,9 @@ pub fn place_replicas(
                     let shared = pairs.get(&(*leader, *at)).copied().unwrap_or(0);
                     let leader = &candidates[*leader];
                     let load = if has_choice && is_busy(leader) {
-                        let earlier = image.shared_partitions(leader.broker.id, it.broker.id);
+                        let pair = (leader.broker.id, it.broker.id);
+                        let earlier = image.shared_partitions(pair.0, pair.1)
+                            + request.shared.get(&pair).unwrap_or(&0);
                         let overall = shared + earlier + it.before.followers();
                         (it.placed.followers(), overall, shared)
                     } else {
@@ -124,7 +151,7 @@ pub fn place_replicas(
 
 /// The brokers that take partitions: those on their way down do not. As in Kafka, one that has
 /// finished its controlled shutdown counts like any fenced broker.
-fn candidates(image: &Image) -> Vec<Candidate<'_>> {
+fn candidates<'a>(image: &'a Image, request: &Placed) -> Vec<Candidate<'a>> {
     let mut racks: SortedMap<Option<&str>, usize> = SortedMap::new();
     let brokers = image
         .brokers()
@@ -133,13 +160,14 @@ fn candidates(image: &Image) -> Vec<Candidate<'_>> {
         .map(|broker| {
             let next = racks.len();
             let load = image.broker_load(broker.id);
+            let added = request.loads.get(&broker.id).copied().unwrap_or_default();
             Candidate {
                 broker,
                 rack: *racks.entry(broker.rack.as_deref()).or_insert(next),
                 placed: Load::default(),
                 before: Load {
-                    leaders: load.preferred_leaders,
-                    replicas: load.replicas,
+                    leaders: load.preferred_leaders + added.leaders,
+                    replicas: load.replicas + added.replicas,
                 },
             }
         })
@@ -149,7 +177,16 @@ fn candidates(image: &Image) -> Vec<Candidate<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metadata::topics::{NewTopic, TopicDefaults, create_topics};
     use crate::wire::{MetadataRecord, RegisterBrokerRecord};
+
+    fn place_replicas(
+        image: &Image,
+        partitions: usize,
+        replicas: usize,
+    ) -> Result<Vec<Vec<NodeId>>, Refusal> {
+        super::place_replicas(image, &Placed::default(), partitions, replicas)
+    }
 
     /// Brokers from 1 on, by rack and whether they are fenced.
     fn cluster(brokers: &[(&'static str, bool)]) -> Image {
@@ -201,6 +238,48 @@ mod tests {
         let of_first = placed.iter().filter(|replicas| replicas[0] == NodeId(1));
         let followers = counts(of_first.map(|replicas| replicas[1]));
         assert!(followers.len() > 1, "{followers:?}");
+    }
+
+    #[test]
+    fn topics_of_one_request_are_placed_as_if_they_came_one_by_one() {
+        let assignments = |per_request: usize| {
+            let mut image = cluster(&[
+                ("a", false),
+                ("b", false),
+                ("c", false),
+                ("a", false),
+                ("b", false),
+            ]);
+            let topics = Vec::from_iter((0..300).map(|number| NewTopic {
+                name: format!("t{number}"),
+                partitions: 1 + number % 3,
+                replication_factor: 2,
+                ..NewTopic::default()
+            }));
+            let defaults = TopicDefaults {
+                partitions: 1,
+                replication_factor: 1,
+            };
+            let mut ids = (1000u128..).map(u128::to_be_bytes);
+            let mut random = || ids.next().expect("an id");
+            let mut assignments = Vec::new();
+            for request in topics.chunks(per_request) {
+                for record in
+                    create_topics(&image, request, false, defaults, &|_| Ok(()), &mut random)
+                        .records
+                {
+                    image.replay(&record).expect("a new topic");
+                    if let MetadataRecord::Partition(partition) = record {
+                        assignments.push(partition.replicas);
+                    }
+                }
+            }
+            assignments
+        };
+        let together = assignments(300);
+        assert_eq!(together, assignments(1));
+        let leaders = counts(together.iter().map(|replicas| NodeId(replicas[0])));
+        assert!(leaders.values().all(|count| *count == 120), "{leaders:?}");
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use super::image::{Image, NO_LEADER, Resource};
 use super::mirrors::epoch_floor;
-use super::placement::place_replicas;
+use super::placement::{Placed, place_replicas};
 use super::records::{config_record, topic_record};
 use super::topic_index::collision_key;
 use crate::limits;
@@ -123,7 +123,7 @@ pub fn create_topics(
     }
     let mut taken: SortedMap<String, String> = SortedMap::new();
     let mut answered = SortedSet::new();
-    let mut budget = PartitionBudget::default();
+    let (mut budget, mut placed) = (PartitionBudget::default(), Placed::default());
     for topic in topics {
         if !answered.insert(topic.name.as_str()) {
             continue; // the answer has one entry per name
@@ -135,7 +135,7 @@ pub fn create_topics(
                     "Duplicate topic name.",
                 ));
             }
-            let assignment = check_new_topic(image, topic, defaults, &taken, &mut budget)?;
+            let assignment = check_new_topic(image, topic, defaults, &taken, &placed, &mut budget)?;
             let lacking = topic.configs.iter().filter(|(_, value)| value.is_none());
             let lacking: Vec<&str> = lacking.map(|(key, _)| key.as_str()).collect();
             if !lacking.is_empty() {
@@ -172,6 +172,7 @@ pub fn create_topics(
             if !validate_only {
                 records.extend(of_topic);
             }
+            placed.add(&assignment);
             Ok(created)
         };
         let answer = one();
@@ -249,14 +250,14 @@ pub fn grow_topics(
         by_name.entry(&topic.name).or_default().push(topic);
     }
     let mut records = Vec::new();
-    let mut budget = PartitionBudget::default();
+    let (mut budget, mut placed) = (PartitionBudget::default(), Placed::default());
     let outcome = by_name.into_iter().map(|(name, wanted)| {
         let mut one = || {
             let [topic] = wanted[..] else {
                 let why = "Duplicate topic name.";
                 return Err(Refusal::new(ErrorCode::INVALID_REQUEST, why));
             };
-            records.extend(create_partitions(image, topic, &mut budget)?);
+            records.extend(create_partitions(image, topic, &mut placed, &mut budget)?);
             Ok(())
         };
         (name.to_string(), one())
@@ -273,6 +274,7 @@ pub fn grow_topics(
 fn create_partitions(
     image: &Image,
     wanted: &MorePartitions,
+    request: &mut Placed,
     budget: &mut PartitionBudget,
 ) -> Result<Vec<MetadataRecord<'static>>, Refusal> {
     let MorePartitions {
@@ -340,13 +342,14 @@ fn create_partitions(
     });
     let placed = budget.place(more, || {
         let Some(assignments) = assignments else {
-            return place_replicas(image, more, replicas);
+            return place_replicas(image, request, more, replicas);
         };
         for (at, assignment) in assignments.iter().enumerate() {
             check_assignment(image, present + at as i32, assignment, Some(replicas))?;
         }
         Ok(assignments.clone())
     })?;
+    request.add(&placed);
     let epoch = image.mirror_settings(name).map_or(0, |it| epoch_floor(it));
     Ok(placed
         .iter()
@@ -385,6 +388,7 @@ fn check_new_topic(
     topic: &NewTopic,
     defaults: TopicDefaults,
     taken: &SortedMap<String, String>,
+    request: &Placed,
     budget: &mut PartitionBudget,
 ) -> Result<Vec<Vec<NodeId>>, Refusal> {
     let name = &topic.name;
@@ -435,7 +439,9 @@ fn check_new_topic(
         i32::from(defaults.replication_factor),
     );
     let (partitions, replicas) = (partitions.max(1) as usize, replicas.max(1) as usize);
-    budget.place(partitions, || place_replicas(image, partitions, replicas))
+    budget.place(partitions, || {
+        place_replicas(image, request, partitions, replicas)
+    })
 }
 
 fn check_assignments(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<NodeId>>, Refusal> {
