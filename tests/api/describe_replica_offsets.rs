@@ -107,9 +107,9 @@ fn leader_shows_a_follower_that_hangs_and_an_open_transaction() {
         "{replica}"
     );
     let shown = rows(&three.run("cluster replicas t", "").ok());
-    assert_eq!(shown[2], "t 0 2 in sync 2 5 9 0 0 0 now");
+    assert_eq!(shown[2], "t 0 2 in sync 0 0 0 2 5 9 now");
     assert!(
-        shown[3].starts_with("t 0 3 in sync 2 5 5 4 - - "),
+        shown[3].starts_with("t 0 3 in sync 4 - - 2 5 5 "),
         "{shown:?}"
     );
     assert!(shown[3].ends_with(" s ago"), "{shown:?}");
@@ -164,8 +164,8 @@ fn offsets_need_describe_on_the_topic_only() {
     assert_eq!(
         rows(&shown)[1..],
         [
-            "open 0 1 leader 1 1 1 0 0 0 now",
-            "open 1 1 leader 2 2 2 0 0 0 now"
+            "open 0 1 leader 0 0 0 1 1 1 now",
+            "open 1 1 leader 0 0 0 2 2 2 now"
         ]
     );
 }
@@ -210,5 +210,5 @@ fn earlier_release_is_asked_with_list_offsets() {
     assert_eq!(ran.err, "");
     assert_eq!(rows(&ran.ok())[2], "0 1 0 1 1 - 2 3 3");
     let shown = run_at(&broker, &["cluster", "replicas"], b"").ok();
-    assert_eq!(rows(&shown)[1], "t 0 1 leader 2 3 3 0 0 0 now");
+    assert_eq!(rows(&shown)[1], "t 0 1 leader 0 0 0 2 3 3 now");
 }

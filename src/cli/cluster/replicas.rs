@@ -88,6 +88,9 @@ fn table(rows: &[Row<'_>]) -> Table {
         .column(">PARTITION", |row| row.partition.index)
         .column(">BROKER", |row| row.broker)
         .column("STATE", Row::state)
+        .optional(">LAG", |row| row.lag.records)
+        .optional(">LAG-BYTES", |row| row.lag.bytes)
+        .optional(">LAG-SECONDS", |row| row.lag.ms.map(seconds))
         .optional(">LAST-STABLE", |row| {
             Some(known(row.offsets?.last_stable_offset))
         })
@@ -95,9 +98,6 @@ fn table(rows: &[Row<'_>]) -> Table {
             Some(known(row.offsets?.high_watermark))
         })
         .optional(">LOG-END", |row| row.replica()?.log_end_offset)
-        .optional(">LAG", |row| row.lag.records)
-        .optional(">LAG-BYTES", |row| row.lag.bytes)
-        .optional(">LAG-SECONDS", |row| row.lag.ms.map(seconds))
         .optional("CAUGHT-UP", Row::caught_up)
         .build()
 }
