@@ -118,7 +118,7 @@ impl Log {
             outlook.bytes_max = Some(0);
             return outlook;
         };
-        // Without a rate the next segment goes when it does with no further record: at the latest.
+        // Without a rate the next segment goes when it does with no further record.
         let bytes_per_second = rate.unwrap_or(0.0);
         // Milliseconds from now until so many more bytes have come.
         let until = |bytes: f64| match bytes_per_second > 0.0 {
@@ -131,22 +131,9 @@ impl Log {
         let segment_ms = until(config.segment_bytes as f64).min(config.segment_ms as f64);
         let by_size = (rules.bytes >= 0)
             .then(|| until((rules.bytes as u64 + oldest.size) as f64 - size as f64));
-        let by_age = (rules.ms >= 0).then(|| {
-            let active = self.active_segment();
-            let is_written = oldest.base == active.base
-                && now.0.saturating_sub(active.modified.0) < WRITTEN_WITHIN_MS;
-            let newest = match is_written {
-                // Until it rolls it gets newer records.
-                true => {
-                    let left = until(config.segment_bytes as f64 - active.size as f64);
-                    let begun = self.active.tail.begun().0;
-                    left.min((begun.saturating_add(config.segment_ms) - now.0) as f64)
-                        .max((rules.clock.of(&oldest).0 - now.0) as f64)
-                }
-                false => (rules.clock.of(&oldest).0 - now.0) as f64,
-            };
-            (newest + rules.ms as f64).max(0.0)
-        });
+        // Further records in the active segment can only make it later.
+        let by_age = (rules.ms >= 0)
+            .then(|| ((rules.clock.of(&oldest).0 - now.0) as f64 + rules.ms as f64).max(0.0));
         let after = by_size
             .unwrap_or(f64::INFINITY)
             .min(by_age.unwrap_or(f64::INFINITY));
@@ -208,7 +195,5 @@ impl Log {
 const RATE_MS: i64 = 60 * 60 * 1000;
 /// From less than ten minutes a forecast of days would be a guess.
 const RATE_MS_MIN: i64 = 10 * 60 * 1000;
-/// A segment without a record for so long is taken for one that gets no more.
-const WRITTEN_WITHIN_MS: i64 = 60 * 60 * 1000;
 /// A hundred years.
 const LONGEST_MS: f64 = 100.0 * 365.0 * 86_400_000.0;

@@ -112,14 +112,6 @@ impl Tail {
         waited_ms > config.segment_ms.wrapping_sub(self.jitter_ms)
     }
 
-    /// When its first record was written, as far as that is known.
-    pub(crate) fn begun(&self) -> Timestamp {
-        match self.first_timestamp {
-            Some(first) if first.0 >= 0 => first,
-            _ => self.created,
-        }
-    }
-
     /// Takes in a batch. An entry is due for it if more than `index.interval.bytes` lie between its
     /// start and the start of the last batch that got one.
     #[inline(always)]

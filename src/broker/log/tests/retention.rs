@@ -169,7 +169,8 @@ fn nothing_is_forecast_from_a_few_moments() {
     assert_eq!(rate(&store, after(600)), Some(bytes / 600.0));
     // How long it is kept is known, and how large it can become where its size has a bound.
     let outlook = store.log.outlook(Some(&rules(1000, DAY)), after(1));
-    assert!(outlook.next.is_some() && outlook.bytes_max.is_some());
+    assert_eq!(outlook.next, Some(Timestamp(NOW.0 + DAY)));
+    assert!(outlook.bytes_max.is_some());
 }
 
 /// Kafka's passes, each over what the one before has left.
