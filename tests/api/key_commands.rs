@@ -193,3 +193,23 @@ fn a_share_group_accepts_no_unprinted_record() {
     let first: Value = serde_json::from_str(&consume("-n 1 -f json").ok()).unwrap();
     assert_eq!(first["value"], "0");
 }
+
+#[test]
+fn a_partitioner_overrides_the_partitions_of_json_input() {
+    let broker = shared();
+    broker.topic("keys-copy", 6);
+    let produced = |options: &str, partition: &str| {
+        let line = |key| format!("{{\"key\":\"{key}\",\"value\":\"v\"{partition}}}\n");
+        let command = format!("produce keys-copy --input json --print-offsets --json{options}");
+        let receipts = run(broker, &command, &String::from_iter((0..12).map(line))).ok();
+        let receipts = receipts
+            .lines()
+            .map(|it| serde_json::from_str::<Value>(it).unwrap());
+        Vec::from_iter(receipts.map(|it| it["partition"].as_i64().unwrap()))
+    };
+    assert_eq!(produced("", ",\"partition\":1"), [1; 12]);
+    assert_eq!(
+        produced(" --partitioner murmur2", ",\"partition\":1"),
+        produced("", "")
+    );
+}

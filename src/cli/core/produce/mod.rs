@@ -158,9 +158,9 @@ pub struct Produce {
     #[arg(short, long, value_name = "NUMBER", conflicts_with = "partitioner")]
     partition: Option<i32>,
 
-    /// The partitioner.
-    #[arg(long, value_enum, default_value = "murmur2")]
-    partitioner: Partitioner,
+    /// The partitioner, which also overrides the partitions of JSON input [default: murmur2].
+    #[arg(long, value_enum)]
+    partitioner: Option<Partitioner>,
 
     /// The batch size before compression [default: batch.size of --command-config, or 524288].
     #[arg(long, alias = "batch-size", value_name = "BYTES", value_parser = crate::size::bytes::<u32>)]
@@ -234,7 +234,11 @@ impl Produce {
         }
         let partitions = topic.partitions.len() as u32;
         let seed = u64::from_le_bytes(random_bytes());
-        let mut chooser = Chooser::new(self.partitioner, partitions, seed);
+        let mut chooser = Chooser::new(
+            self.partitioner.unwrap_or(Partitioner::Murmur2),
+            partitions,
+            seed,
+        );
         let mut sender = Sender::new(client, topic, rules)?;
         sender.receipts =
             (self.print_offsets).then(|| Receipts::new(self.topic(), self.connect.json));
@@ -297,7 +301,9 @@ impl Produce {
                     "line {number}: {rounding}; further roundings are not reported"
                 ));
             }
-            let partition = self.partition.or(record.partition);
+            let partition = self
+                .partition
+                .or(record.partition.filter(|_| self.partitioner.is_none()));
             let partition = partition.unwrap_or_else(|| chooser.choose(record.key.as_deref()));
             if sender.push(partition, &record, clock().wall)? {
                 chooser.next_batch();
