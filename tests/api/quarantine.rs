@@ -535,3 +535,18 @@ fn export_leaves_out_markers_and_aborted_records() {
     let path = entry(directory.path(), "t-0.5-truncated-stray", &segment);
     assert_eq!(offsets(&quarantine("export", &path).ok()), [1, 3]);
 }
+
+#[test]
+fn records_that_two_entries_have_are_exported_once() {
+    let scratch = Directory::new();
+    let batches = [
+        placed(batch(&["a", "b"]), 0, 0),
+        placed(batch(&["c"]), 2, 0),
+    ];
+    entry(scratch.path(), "t-0.moved-stray", &batches[0]);
+    entry(scratch.path(), "t-0.returned-stray", &batches.concat());
+    assert_eq!(
+        offsets(&quarantine("export", scratch.path()).ok()),
+        [0, 1, 2]
+    );
+}

@@ -10,10 +10,10 @@ use crate::output::Out;
 use millstream::log::{FileKind, Stage};
 use millstream::types::Offset;
 use millstream::wire::{ControlRecord, control_type};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Prints every readable record, and fails afterwards if some were not.
+/// Prints every readable record once, and fails afterwards if some were not.
 pub(super) fn print(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
     if let Some(other) = entries.iter().find(|entry| entry.topic != entries[0].topic) {
         let what = format!(
@@ -24,12 +24,23 @@ pub(super) fn print(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
     }
     let mut first_damage = None;
     let mut staged = Staged::default();
+    // A replica that has moved away and back has left the same batches in two entries.
+    let mut printed = BTreeSet::new();
     for entry in entries {
+        let has_sibling = entries
+            .iter()
+            .filter(|it| it.partition == entry.partition)
+            .count()
+            > 1;
         let segments = segments(entry)?;
         let mut markers = Markers::default();
         read(&mut staged, &segments, |batch| Ok(markers.note(batch)))?;
         let damage = read(&mut staged, &segments, |batch| {
-            if batch.header.is_control() || markers.is_aborted(batch) {
+            let identity = (entry.partition, batch.header.base_offset, batch.header.crc);
+            if batch.header.is_control()
+                || markers.is_aborted(batch)
+                || has_sibling && !printed.insert(identity)
+            {
                 return Ok(true);
             }
             print_batch(entry, batch, out)
