@@ -45,13 +45,13 @@ impl Cause {
         match self {
             Cause::Join => (RebalanceCause::Join, "join"),
             Cause::Leave => (RebalanceCause::Leave, "leave"),
-            Cause::SessionTimeout(_) | Cause::NoReturn => {
+            // A consumer sends SyncGroup without waiting for a poll, so one that does not has fallen silent.
+            Cause::SessionTimeout(_) | Cause::NoReturn | Cause::SyncTimeout => {
                 (RebalanceCause::SessionTimeout, "session_timeout")
             }
-            Cause::PollTimeout
-            | Cause::JoinTimeout
-            | Cause::SyncTimeout
-            | Cause::RevocationTimeout => (RebalanceCause::MaxPollInterval, "max_poll_interval"),
+            Cause::PollTimeout | Cause::JoinTimeout | Cause::RevocationTimeout => {
+                (RebalanceCause::MaxPollInterval, "max_poll_interval")
+            }
             Cause::SubscriptionChange => {
                 (RebalanceCause::SubscriptionChange, "subscription_change")
             }
@@ -181,7 +181,9 @@ impl fmt::Display for RebalanceStart {
                 format!("{client} exceeded max.poll.interval.ms={timeout_ms} and left")
             }
             Cause::JoinTimeout => missed("rejoin"),
-            Cause::SyncTimeout => missed("send SyncGroup"),
+            Cause::SyncTimeout => format!(
+                "{client} fell silent during a rebalance, sent no SyncGroup within {timeout_ms} ms and was removed"
+            ),
             Cause::RevocationTimeout => missed("revoke its partitions"),
             Cause::SubscriptionChange => format!("{client} changed its subscription"),
             Cause::MetadataChange if member_id.is_empty() => topics_changed.to_owned(),
