@@ -42,6 +42,27 @@ fn this_machine_is_checked_and_left_as_it_is() {
 }
 
 #[test]
+fn no_disk_is_judged_without_a_log_directory() {
+    let empty = Root::new("no-data", 0);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_millstream"));
+    let output = command
+        .args(["tune", "--json"])
+        .current_dir(empty.path())
+        .output();
+    let answer = json(&output.expect("the binary runs"));
+    let checks = answer["checks"].as_array().expect("a list of checks");
+    assert!(
+        checks.iter().all(|it| !it.to_string().contains("./data")),
+        "{answer:#}"
+    );
+    assert!(
+        checks
+            .iter()
+            .any(|it| it["say"].to_string().contains("--config"))
+    );
+}
+
+#[test]
 fn apply_changes_the_running_kernel_and_says_old_and_new() {
     let machine = Root::new("apply", 0);
     let output = tune(&["--apply", "--json", "--root", machine.path()]);

@@ -28,7 +28,7 @@ use crate::serve::PropertiesFile;
 use apply::Applied;
 use checks::CHECKS;
 use clap::Args;
-use finding::{Asked, Check, Finding, Status};
+use finding::{Asked, Check, Finding, Status, Unknown};
 use machine::Here;
 use millstream::config::{self, BrokerConfig, Machine as Cores};
 use serde_json::{Value, json};
@@ -67,10 +67,19 @@ impl Tune {
         if self.apply {
             apply::demand_root(&machine)?;
         }
-        let lines = lines(&Asked {
+        let mut lines = lines(&Asked {
             machine: &machine,
             config: &config,
         });
+        // The default directory says nothing of the broker's disk unless a broker has run here.
+        if self.config.is_none() && !config.metadata_log_dir.exists() {
+            let directory = config.metadata_log_dir.display().to_string();
+            for (_, finding) in lines.iter_mut().filter(|(_, it)| it.subject == directory) {
+                *finding =
+                    Unknown("the disk is not known; name the broker's file with --config".into())
+                        .into();
+            }
+        }
         let applied = match self.apply {
             true => apply::apply(&machine, lines.iter().map(|(_, finding)| finding)),
             false => Vec::new(),
