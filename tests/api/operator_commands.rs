@@ -136,9 +136,9 @@ fn spellings_of_rpk_and_kafka_are_accepted() {
     cli("group seek g --to start");
     assert_eq!(cli("topic consume a --group g --exit"), "value\n");
     assert_eq!(cli("topic consume a --group copy --exit"), "");
-    fs::write(directory.path().join("offsets"), "a 0 0\n").unwrap();
+    fs::write(directory.path().join("offsets"), "\u{feff}a  0 0\r\n").unwrap();
     let file = directory.path().join("offsets").display().to_string();
-    cli(&format!("group seek copy --to-file {file}"));
+    cli(&format!("group seek copy --topics a --to-file {file}"));
     assert_eq!(cli("topic consume a --group copy --exit"), "value\n");
     let seek = "group seek new --to end --topics a";
     assert!(at(&broker, seek).failed(1).contains("--allow-new-topics"));

@@ -15,7 +15,7 @@ pub(super) enum Plan {
     OfSeveral(SortedMap<String, SortedMap<Part, Offset>>),
 }
 
-const DELIMITERS: [u8; 4] = *b",;\t|";
+const DELIMITERS: [u8; 5] = *b",;\t| ";
 
 /// Reads the plan for `groups`. Also returns a warning for each row with content that is skipped.
 ///
@@ -124,6 +124,15 @@ fn split(text: &str, delimiter: u8) -> Result<Vec<Row<'_>>, String> {
     for record in reader.into_records() {
         let record = record.map_err(|error| error.to_string())?;
         let mut fields: Vec<String> = record.iter().map(str::to_owned).collect();
+        if delimiter == b' ' {
+            // Columns may be aligned, with spaces or with tabs.
+            fields = Vec::from_iter(
+                record
+                    .iter()
+                    .flat_map(str::split_whitespace)
+                    .map(str::to_owned),
+            );
+        }
         while fields.pop_if(|field| field.trim().is_empty()).is_some() {}
         if let Some(position) = record.position()
             && !fields.is_empty()

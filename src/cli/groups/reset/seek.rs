@@ -1,6 +1,6 @@
 //! `groups seek`: rpk's form of `groups reset --execute`.
 
-use super::{Reset, current_offsets};
+use super::{Reset, current_offsets, of_group, read};
 use crate::client::{Client, Connect, Part};
 use crate::failure::Failure;
 use crate::groups::csv::Plan;
@@ -8,8 +8,8 @@ use crate::groups::scope::Scope;
 use clap::{ArgGroup, Args};
 use millstream::sorted::SortedMap;
 use millstream::types::{Offset, Timestamp};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::slice;
 
 /// rpk's form of `groups reset --execute`. It commits at once.
 #[derive(Args)]
@@ -82,7 +82,10 @@ impl Seek {
                     .filter_map(|(part, it)| Some((part, it?)))
                     .collect()
             }
-            (None, Some(path)) => read(path)?,
+            (None, Some(path)) => {
+                let plan = read(path, slice::from_ref(&self.group))?;
+                of_group(&plan, &self.group)?
+            }
             (None, None) => return Ok(None),
         };
         offsets.retain(|(topic, _), _| self.topics.is_empty() || self.topics.contains(topic));
@@ -119,30 +122,6 @@ fn place(text: &str) -> Result<Place, &'static str> {
         _ => return Err("expected start, end, or a time since 1970 of 10, 13 or 19 digits"),
     };
     Ok(Place::Time(Timestamp(ms)))
-}
-
-fn read(path: &Path) -> Result<SortedMap<Part, Offset>, Failure> {
-    let shown = path.display();
-    let text = fs::read_to_string(path)
-        .map_err(|error| Failure::new(format!("{shown} cannot be read: {error}")))?;
-    let lines = (1..).zip(text.lines());
-    let rows = lines.filter(|(_, line)| !line.trim().is_empty());
-    rows.map(|(number, line)| {
-        row(line).ok_or_else(|| {
-            Failure::new(format!(
-                "{shown}, line {number}: expected a topic, a partition and an offset"
-            ))
-        })
-    })
-    .collect()
-}
-
-fn row(line: &str) -> Option<(Part, Offset)> {
-    let [topic, partition, offset] = Vec::from_iter(line.split_whitespace())[..] else {
-        return None;
-    };
-    let part = (topic.to_owned(), partition.parse().ok()?);
-    Some((part, Offset(offset.parse().ok()?)))
 }
 
 #[cfg(test)]
