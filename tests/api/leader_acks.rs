@@ -199,9 +199,10 @@ fn a_controlled_shutdown_waits_until_a_slow_follower_cannot_be_elected() {
     let mut three = Three::start(&["replica.lag.time.max.ms=5000"]);
     let topic = three.topic_on("t", &[2, 3]);
     acknowledge_alone(&three, &topic);
-    three.take(2).stop();
-    assert_eq!(leader(&three, &topic), -1);
+    three.broker(2).terminate();
+    assert_eq!(until(|| leader(&three, &topic), |id| *id != 2), -1);
     three.broker(3).resume();
+    assert!(three.take(2).ended().success());
     three.start_broker(2);
     until(|| values(&three.log(3, &topic)), |it| *it == ["alone"]);
 }
