@@ -238,6 +238,23 @@ pub(crate) fn segment_beyond(log: &Log, remote: &RemoteSegments) -> Option<Arc<S
     (newest.end_offset >= log.log_end() && !is_cut_off).then(|| newest.clone())
 }
 
+/// Whether a segment has offsets beyond the log, and the log's own records are not of a later history.
+pub(crate) fn is_beyond(log: &Log, segment: &SegmentMetadata) -> bool {
+    let (epochs, end) = (log.epochs(), log.log_end());
+    let own = epochs.epoch_of(end.plus(-1)).or(epochs.latest());
+    segment.end_offset >= end && (end == Offset(0) || own <= last_epoch(segment))
+}
+
+/// Whether the index shows, without the store, that no upload reaches beyond the log. Each copy is recorded before it
+/// begins, so that holds unless the metadata topic has lost records.
+pub(crate) fn is_level(log: &Log, remote: &RemoteSegments) -> bool {
+    let local_start = log.local_log_start();
+    let reaches_log = local_start == log.log_start()
+        || remote.deleted_end() >= Some(local_start)
+        || (remote.locate(History::of(log), local_start.plus(-1))).is_some();
+    reaches_log && !remote.has_gaps() && !remote.iter().any(|it| is_beyond(log, it))
+}
+
 /// The leader epoch of a segment's last record.
 pub(crate) fn last_epoch(segment: &SegmentMetadata) -> Option<LeaderEpoch> {
     let mut epochs = segment.leader_epochs.iter();
@@ -324,6 +341,18 @@ mod tests {
             |all: &[SegmentMetadata]| Vec::from_iter(all.iter().map(|it| it.leader_epochs[0].0.0));
         assert_eq!(epochs(&found), [1, 0, 0, 0]);
         assert_eq!(epochs(&needed), [1, 1, 0, 0]);
+    }
+
+    #[test]
+    fn index_is_level_if_it_reaches_the_log_and_no_copy_has_begun_beyond_it() {
+        let copied = (CopyFinished, 0, &[0, 0][..]);
+        let started = (CopyStarted, 2, &[0, 0][..]);
+        let level = |epochs: &[i32], segments| is_level(&log_of(2, epochs), &remote_of(segments));
+        let (both, deleted) = ([copied, started], [(DeleteStarted, 0, &[0, 0][..])]);
+        assert!(level(&[0; 3], &both[..1]) && level(&[0; 3], &deleted));
+        assert!(!level(&[0; 3], &[]), "the index has lost a segment");
+        assert!(level(&[0; 4], &both) && !level(&[0; 3], &both));
+        assert!(level(&[0, 0, 1], &both), "an election has cut it off");
     }
 
     #[test]

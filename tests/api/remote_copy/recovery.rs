@@ -12,6 +12,8 @@ use serde_json::Value;
 use std::process::Command;
 
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
+/// The brokers do not use a metadata topic that has another number of partitions.
+const NO_METADATA: &str = "rlmm.config.remote.log.metadata.topic.num.partitions=2";
 
 /// Topic `t` with the offsets 0 to 5, of which only the last is local.
 fn archived(broker: &Broker) -> Topic {
@@ -366,6 +368,57 @@ fn restored_replica_that_the_metadata_topic_refutes_waits_out_an_outage() {
     until(health, |out| out.contains("t-0 may have lost its log"));
     remote.set_available(true);
     assert_eq!(first_append(&broker, &topic), 8);
+}
+
+#[test]
+fn restored_node_waits_out_an_outage_if_the_metadata_topic_cannot_vouch_for_it() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let topic = restored_from_backup(&remote, &directory, &directory.data());
+    let metadata = directory.data().join(format!("{METADATA_TOPIC}-0"));
+    fs::remove_dir_all(metadata).unwrap();
+    remote.set_available(false);
+    let broker = remote.broker(&directory, &[]);
+    let batch = crate::records::batch(&["early"]);
+    let refusal = broker.client().produce(&topic, 0, batch).error_code;
+    assert_eq!(refusal, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    remote.set_available(true);
+    assert_eq!(first_append(&broker, &topic), 8);
+    read_all(&mut broker.client(), &topic, 0..9);
+}
+
+#[test]
+fn intact_log_takes_writes_after_a_restart_during_an_outage() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let mut broker = remote.broker(&directory, &[]);
+    let topic = archived(&broker);
+    remote.set_available(false);
+    for (end, stop) in (6..).zip([Broker::stop, Broker::kill]) {
+        stop(broker);
+        broker = remote.broker(&directory, &[]);
+        assert_eq!(first_append(&broker, &topic), end);
+    }
+}
+
+#[test]
+fn without_the_metadata_topic_logs_wait_only_until_the_store_answers() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topics = ["t", "u", "v"].map(|name| broker.topic_with(name, 1, &[TIERED, SMALL_SEGMENTS]));
+    for topic in &topics {
+        fill(&mut broker.client(), topic, 2);
+        remote.await_segments(topic, [0]);
+    }
+    broker.stop();
+    remote.set_available(false);
+    let one_listing = "remote.log.manager.expiration.thread.pool.size=1";
+    let broker = remote.broker(&directory, &[NO_METADATA, one_listing]);
+    let batch = crate::records::batch(&["early"]);
+    let refusal = broker.client().produce(&topics[0], 0, batch).error_code;
+    assert_eq!(refusal, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    remote.set_available(true);
+    for topic in &topics {
+        assert_eq!(first_append(&broker, topic), 2);
+    }
 }
 
 #[test]

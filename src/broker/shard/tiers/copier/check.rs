@@ -1,15 +1,15 @@
 //! The first append of a replica that begins to lead alone in the ISR waits until its log is compared with the remote tier.
 //!
-//! A backup of a whole node has the checkpoints, the epochs and the metadata topic of an ordinary restart, so only the store
-//! can tell the two apart. The replica serves reads meanwhile. If the index or the store's listing shows records beyond its
-//! log, it gives up its role and waits as an empty one does (`resume`). Without such evidence the wait is bounded, because
-//! producers have to continue during an outage.
+//! A backup has the checkpoints and the epochs of an ordinary restart, so only the store or the index can tell the two apart.
+//! The replica serves reads meanwhile. The store is asked first, because the metadata topic may be from the same backup.
+//! Producers have to continue during an outage of either, so after a bounded wait the other is believed alone. Unless that
+//! shows that the log lacks nothing, the replica gives up its role and waits as an empty one does (`resume`).
 
 use super::Copier;
 use super::resume::needs_comparison;
 use super::survey::Occasion;
 use crate::mail::Outbox;
-use crate::shard::data::{Activity, Leadership, Partition, PartitionSlot, Partitions, Turn};
+use crate::shard::data::{Activity, Partition, PartitionSlot, Partitions, Turn};
 use crate::shard_env::ShardEnv;
 use crate::sorted::SortedMap;
 use crate::tiers::rebuild;
@@ -19,7 +19,7 @@ use crate::types::{NodeId, Now, PartitionId};
 const POLL_US: u64 = 25_000;
 /// A check is reported once it has taken so long.
 const SLOW_US: u64 = 2_000_000;
-/// It is given up when the store has answered none of the shard's listings for so long,
+/// It ends when the store has answered none of the shard's listings for so long,
 const SILENCE_US: u64 = 5_000_000;
 /// and in any case within the clients' default request timeout.
 const WAIT_MAX_US: u64 = 20_000_000;
@@ -45,7 +45,7 @@ enum Verdict {
     Pending,
     /// Appends continue at the log's end.
     Release,
-    /// The remote tier has, or seems to have, records beyond the log.
+    /// The remote tier has, or may have, records beyond the log.
     Behind,
 }
 
@@ -210,20 +210,9 @@ impl Copier {
             self.survey(partitions, now, id, occasion, out);
             return Verdict::Pending;
         }
-        // Only closed segments are uploaded, but other replicas roll at other offsets.
-        let unsealed = match partition.leadership {
-            Leadership::Alone => log.active_segment().base,
-            Leadership::Leading(_) | Leadership::Following { .. } => log.log_end(),
-        };
-        if survey.last_listed.is_some_and(|start| start >= unsealed) {
-            return Verdict::Behind;
+        match survey.shows_level(log, remote.map(|it| &**it)) {
+            true => Verdict::Release,
+            false => Verdict::Behind,
         }
-        warn!(
-            "{}-{} accepts records from offset {}, although its log could not be compared with the store",
-            partition.topic,
-            id.index,
-            log.log_end()
-        );
-        Verdict::Release
     }
 }

@@ -91,7 +91,7 @@ impl Copier {
         if self.checks.is_slow(partition.id) {
             let end = partition.store.log().log_end();
             issues.push(ArchiveIssue {
-                cause: Some("the check is slow, and producers wait for it at most 20 s".into()),
+                cause: Some("the comparison with the store is slow".into()),
                 ..issue(ArchiveIssueKind::Waiting, end, end)
             });
         }

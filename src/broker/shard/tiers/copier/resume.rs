@@ -1,7 +1,7 @@
 //! A replica that is to lead, but has lost records that the remote tier has, continues after them.
 //!
 //! An empty log that no other in-sync replica vouches for *waits* with its role until the store has been surveyed. So does a
-//! replica that finds remote segments beyond its end (`check`), as after a restore from a backup. If there
+//! replica that cannot rule out remote segments beyond its end (`check`), as after a restore from a backup. If there
 //! are any, the log restarts after the newest, as a new follower's does. `shard/replication/archive.rs` does that.
 //!
 //! A log that is to skip the offsets of unplaced records waits too, and skips those that are left afterwards.
@@ -262,11 +262,17 @@ impl Copier {
         // An unused one may have been lost together with the metadata topic.
         let is_used = log.epochs().latest().is_some();
         if !task.survey.covers(occasion) {
-            let has_failed = task.survey.has_failed_in(epoch);
-            let is_level = remote.is_some_and(|it| !it.has_gaps())
+            let cannot_complete =
+                is_store_down || task.survey.has_failed_in(epoch) || remote.is_none();
+            // The metadata topic may have lost records together with the log.
+            let lost_ends = partition.store.integrity().lost_ranges().map(|it| it.end);
+            let is_short = lost_ends.max() > Some(log.log_end());
+            if cannot_complete
+                && is_used
+                && !is_short
                 && newest.is_none()
-                && !task.survey.has_unrecorded;
-            if (has_failed || is_store_down) && is_level && is_used {
+                && task.survey.shows_level(log, remote.as_deref())
+            {
                 return self.resume(id, epoch, Resume::Lead);
             }
             return self.survey(partitions, now, id, occasion, out);

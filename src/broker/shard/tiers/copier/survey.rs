@@ -8,6 +8,7 @@ use super::deletion::BATCH_SEGMENTS;
 use super::{Copier, Failures, RETRY_US};
 use crate::integrity::RemoteSearch;
 use crate::job::jobs;
+use crate::log::Log;
 use crate::mail::Outbox;
 use crate::mutation::bug::Bug;
 use crate::shard::data::{Leadership, Partition, PartitionSlot, Partitions};
@@ -57,12 +58,12 @@ pub(super) struct Survey {
     pub(super) missing: Option<Range<Offset>>,
     /// The span of the remote records that the log has replaced or lacks.
     pub(super) hidden: Option<Range<Offset>>,
-    /// The highest start offset in the last listing.
-    pub(super) last_listed: Option<Offset>,
+    /// As [`read_newest`], while the survey of a replica that is to lead is running.
+    newest: Option<Vec<SegmentMetadata>>,
     /// The last survey has found no manifest.
     pub(super) is_store_empty: bool,
     /// A survey has listed manifests that the index lacks, and none has completed since.
-    pub(super) has_unrecorded: bool,
+    has_unrecorded: bool,
     is_running: bool,
     /// The leader epoch of the last survey that has ended, also with a failure.
     attempted_in: Option<LeaderEpoch>,
@@ -95,18 +96,39 @@ struct Run {
     fork: Option<Fork>,
 }
 
+/// What the store has of a partition.
+#[derive(Debug)]
+pub(crate) struct Listing {
+    /// Those that have a manifest.
+    segments: Vec<StoredSegment>,
+    newest: Option<Vec<SegmentMetadata>>,
+}
+
 jobs! {
-    /// The partition's segments that have a manifest.
-    ListManifests(_disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId) in RemoteWrite -> Result<Vec<StoredSegment>> {
-        let mut listed = storage.list_partition(&topic, id)?;
-        listed.retain(|stored| stored.manifest_size.is_some());
-        Ok(listed)
+    ListManifests(_disk, storage: RemoteStorage, topic: Arc<str>, id: PartitionId, reads_newest: bool)
+        in RemoteWrite -> Result<Listing>
+    {
+        let mut segments = storage.list_partition(&topic, id)?;
+        segments.retain(|stored| stored.manifest_size.is_some());
+        let newest = reads_newest.then(|| read_newest(&storage, &segments)).flatten();
+        Ok(Listing { segments, newest })
     }
 
     /// The metadata of those segments whose objects are complete.
     ReadManifests(_disk, storage: RemoteStorage, listed: Vec<StoredSegment>) in RemoteWrite -> Result<Vec<SegmentMetadata>> {
         listed.iter().filter_map(|stored| read_manifest(&storage, stored).transpose()).collect()
     }
+}
+
+/// The segments with which the store's records end, if their manifests can be read. Replicas roll at different offsets, so
+/// the last upload need not have the highest start offset.
+fn read_newest(storage: &RemoteStorage, listed: &[StoredSegment]) -> Option<Vec<SegmentMetadata>> {
+    let highest = listed.last()?;
+    let latest = listed.iter().max_by_key(|it| it.modified_ms);
+    let newest = std::iter::once(highest).chain(latest.filter(|it| it.id != highest.id));
+    newest
+        .map(|it| Some(storage.describe(it).ok()?.0))
+        .collect()
 }
 
 fn read_manifest(
@@ -178,6 +200,15 @@ impl Survey {
                 && it.gaps >= wanted.gaps
                 && (it.is_resuming || !wanted.is_resuming)
         })
+    }
+
+    /// Whether the remote tier is known to end within the log although no survey has completed: by the store's listing, or
+    /// else by the index, if that is current.
+    pub(super) fn shows_level(&self, log: &Log, remote: Option<&RemoteSegments>) -> bool {
+        match &self.newest {
+            Some(newest) => !newest.iter().any(|it| rebuild::is_beyond(log, it)),
+            None => !self.has_unrecorded && remote.is_some_and(|it| rebuild::is_level(log, it)),
+        }
     }
 
     /// The store has changed behind the index.
@@ -293,8 +324,14 @@ impl Copier {
             has_written: false,
             fork: None,
         };
+        let job = ListManifests {
+            storage,
+            topic,
+            id,
+            reads_newest: occasion.is_resuming,
+        };
         env.submit(
-            ListManifests { storage, topic, id },
+            job,
             out,
             move |tiers: &mut Tiers, partitions, now, listed, out| {
                 tiers.copier.listed(partitions, now, run, listed, out);
@@ -307,10 +344,10 @@ impl Copier {
         partitions: &mut Partitions,
         now: Now,
         mut run: Run,
-        listed: Result<Vec<StoredSegment>>,
+        listed: Result<Listing>,
         out: &mut Outbox,
     ) {
-        run.listed = match listed {
+        let listing = match listed {
             Ok(listed) => listed,
             Err(error) => {
                 self.outage.note_failure(now.monotonic_us);
@@ -320,16 +357,24 @@ impl Copier {
         self.outage = Outage::default();
         self.checks.answered_us = now.monotonic_us;
         if let Some(task) = self.tasks.get_mut(&run.id) {
-            task.survey.last_listed = run.listed.iter().map(|it| it.start_offset).max();
+            task.survey.newest = listing.newest;
         }
+        run.listed = listing.segments;
         run.is_store_empty = run.listed.is_empty();
         if run.is_store_empty || Bug::RemoteMetadataNotRebuilt.is_planted() {
             return self.end_survey(partitions, now, &run, Ok(true), out);
+        }
+        // The metadata topic may be unavailable, and other partitions need their listings to take writes.
+        let yields_slot = run.occasion.is_resuming && run.subject(partitions).is_none();
+        if yields_slot {
+            self.schedule(run.id, now.monotonic_us);
+            self.release(partitions, now, |copier| &mut copier.deletion_slots, out);
         }
         partitions.env_mut().refresh_remote_metadata(
             run.id,
             out,
             move |tiers: &mut Tiers, partitions: &mut Partitions, now, out| {
+                tiers.copier.deletion_slots.used += usize::from(yields_slot);
                 let Some((partition, remote)) = run.subject(partitions) else {
                     return tiers
                         .copier
@@ -445,6 +490,7 @@ impl Copier {
                 );
             }
             (survey.is_running, survey.attempted_in) = (false, Some(run.occasion.epoch));
+            survey.newest = None;
             match result {
                 Ok(true) => {
                     (survey.completed, survey.repeat_us) = (Some(run.occasion), None);
