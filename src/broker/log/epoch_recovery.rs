@@ -6,12 +6,13 @@
 //! about all earlier ones, unless it has forgotten them. That happens when records were deleted and a crash has brought
 //! them back. `epoch_check` finds damage.
 
+use super::damage::Found;
 use super::epoch_check::check_epochs;
 use super::epochs::Epochs;
 use super::index::{OFFSET_ENTRY_BYTES, OffsetIndex};
 use super::machine::Log;
 use super::names::FileKind;
-use super::recovery::{LoadError, SegmentFiles, failed, last_entry};
+use super::recovery::{LoadError, Loaded, SegmentFiles, failed, last_entry};
 use super::scan::{Walk, first_header};
 use crate::batch::Header;
 use crate::mutation::bug::Bug;
@@ -30,6 +31,59 @@ impl Log {
     /// Replaces epochs that the remote tier or a repair has refuted.
     pub(crate) fn correct_epochs(&mut self, epochs: Epochs) {
         self.epochs = epochs;
+    }
+}
+
+impl Loaded {
+    /// Takes the checkpoint's epochs back if a single batch has overruled those of remote-only records. No CRC covers a
+    /// batch's epoch, and no local file would have the overruled ones any more. The batch stays disputed, so the remote
+    /// segments can still decide for it.
+    pub(crate) fn keep_remote_epochs<'a>(
+        &mut self,
+        checkpoint: Option<&str>,
+        segments: impl Iterator<Item = SegmentFiles<'a>>,
+    ) -> Result<(), LoadError> {
+        let log = &mut self.log;
+        let has_remote = log.log_start() < log.local_log_start();
+        let Some((last_remote, _)) = log.overruled_epochs.filter(|_| has_remote) else {
+            return Ok(());
+        };
+        let Some(mut epochs) = checkpoint.and_then(Epochs::parse) else {
+            return Ok(());
+        };
+        let (local, mut earlier) = (log.local_log_start()..log.log_end(), Vec::new());
+        epochs.give_up_from(local.end);
+        for files in segments.filter(|it| it.base < local.end) {
+            each_header(&files, 0, |header| {
+                let (epoch, last) = (header.leader_epoch, header.last_offset());
+                if epoch.0 < 0 || !local.contains(&last) {
+                    return;
+                }
+                if epoch >= last_remote {
+                    epochs.seen(epoch, header.base_offset, last);
+                } else if earlier.len() < 2 {
+                    earlier.push(header);
+                }
+            })?;
+            if earlier.len() > 1 {
+                break;
+            }
+        }
+        let [batch] = earlier[..] else {
+            return Ok(());
+        };
+        if let Some(empty) = (log.epochs.entries().last()).filter(|it| it.start == local.end)
+            && Some(empty.epoch) > epochs.latest()
+        {
+            epochs.assign(empty.epoch, empty.start);
+        }
+        epochs.cut_before(log.log_start());
+        self.epochs = Some(epochs.text()).filter(|text| Some(text.as_str()) != checkpoint);
+        self.found.retain(|it| !matches!(it, Found::Epochs));
+        log.epochs = epochs;
+        log.disputed_batch = Some(Box::new(batch));
+        (log.doubted_batch).get_or_insert(batch.base_offset..batch.next_offset());
+        Ok(())
     }
 }
 

@@ -167,10 +167,10 @@ pub struct Log {
     pub(crate) agreed_start: Option<Box<super::AgreedStart>>,
     /// The offsets of the batch that was last when the log was opened, if its epoch was news to the epoch checkpoint.
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
-    /// The first local batch when the log was opened, if the epoch checkpoint had a later epoch for it.
+    /// A local batch for which the epoch checkpoint had a later epoch, and was believed, when the log was opened.
     pub(crate) disputed_batch: Option<Box<Header>>,
     /// The checkpoint's epochs of the last remote-only record and the first local one, if a batch has overruled both.
-    pub(crate) overruled_epochs: Option<(LeaderEpoch, LeaderEpoch)>,
+    pub(super) overruled_epochs: Option<(LeaderEpoch, LeaderEpoch)>,
     pub(crate) unconfirmed: Unconfirmed,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
@@ -445,7 +445,7 @@ impl Log {
         last.unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
-    /// The base offset of the last batch, if nothing but its own header speaks for its epoch.
+    /// The base offset of the last batch, if its header and the epoch checkpoint disagreed about its epoch.
     pub(crate) fn doubted_batch(&self) -> Option<Offset> {
         let batch = self
             .doubted_batch

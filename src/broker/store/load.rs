@@ -387,6 +387,9 @@ fn open_cut(
         }
         loaded = load(Tier::of(is_tiered))?;
     }
+    loaded
+        .keep_remote_epochs(epochs.as_deref(), segments())
+        .map_err(LoadFault::Log)?;
     loaded.log.has_quarantined |= has_quarantined;
     let active_base = loaded.log.active_segment().base;
     let active = sources.get(&(active_base, FileKind::Log));

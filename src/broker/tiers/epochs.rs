@@ -18,43 +18,26 @@ use std::ops::Range;
 /// A log's right epochs, if its remote segments refute those that it has.
 pub(crate) fn corrected_epochs(log: &Log, remote: &RemoteSegments) -> Option<Epochs> {
     let offsets = log.log_start()..log.local_log_start();
-    let overruled = log.overruled_epochs.filter(|_| !offsets.is_empty());
-    let reinstated =
-        overruled.and_then(|claimed| reinstate(claimed, offsets.end, log.epochs(), remote));
+    let disputed = log.disputed_batch.as_deref();
+    let entered = disputed.and_then(|batch| enter(batch, log));
     let history = History {
-        epochs: reinstated.as_ref().unwrap_or(log.epochs()),
+        epochs: entered.as_ref().unwrap_or(log.epochs()),
         log_end: log.log_end(),
     };
-    let corrected = correct(history, remote, offsets, !remote.has_gaps()).or(reinstated);
+    let corrected = correct(history, remote, offsets, !remote.has_gaps()).or(entered);
     let epochs = corrected.as_ref().unwrap_or(log.epochs());
-    let disputed = log.disputed_batch.as_deref();
     disputed
         .and_then(|batch| uphold(batch, epochs, remote))
         .or(corrected)
 }
 
-/// The epochs with the checkpoint's on both sides of `local_start`, if the archive ends in that history and no other.
-fn reinstate(
-    (epoch, first_local): (LeaderEpoch, LeaderEpoch),
-    local_start: Offset,
-    epochs: &Epochs,
-    remote: &RemoteSegments,
-) -> Option<Epochs> {
-    let last = local_start.plus(-1);
-    remote.find(epoch, last)?;
-    let own = [last, local_start].map(|offset| epochs.epoch_of(offset));
-    let mut earlier = own.into_iter().flatten().filter(|it| *it < epoch);
-    if own[0] >= Some(epoch) || earlier.any(|it| remote.find(it, last).is_some()) {
-        return None;
-    }
-    let mut corrected = epochs.clone();
-    corrected.give_up_from(last);
-    corrected.assign(epoch, last);
-    corrected.assign(first_local, local_start);
-    for entry in epochs.entries().iter().filter(|it| it.epoch > first_local) {
-        corrected.assign(entry.epoch, entry.start);
-    }
-    Some(corrected)
+/// The epochs with that of a disputed batch, if the entry that contradicted it has since given way to a new leader's.
+fn enter(batch: &Header, log: &Log) -> Option<Epochs> {
+    let (own, first) = (batch.leader_epoch, batch.base_offset);
+    let is_local = (log.local_log_start()..log.log_end()).contains(&first);
+    let mut epochs = log.epochs().clone();
+    let is_unclaimed = is_local && epochs.epoch_of(first) < Some(own);
+    (is_unclaimed && epochs.seen(own, first, batch.last_offset())).then_some(epochs)
 }
 
 /// The epochs with that of a batch which they contradict, if its remote predecessor has the batch's epoch too.
@@ -258,27 +241,6 @@ mod tests {
         assert_eq!(upheld(11, &archive[..1]), None);
         assert_eq!(upheld(10, &archive), None);
         assert_eq!(upheld(5, &[segment(1, &[(1, 0), (3, 5)], 9)]), None);
-    }
-
-    #[test]
-    fn the_archive_reinstates_an_epoch_that_a_corrupt_local_batch_has_erased() {
-        let (erased, remote) = (epochs(&[(0, 0), (2, 15), (8, 50)]), finished(&segments()));
-        let reinstated = |epoch, start| {
-            reinstate(
-                (LeaderEpoch(epoch), LeaderEpoch(epoch)),
-                Offset(start),
-                &erased,
-                remote.segments(),
-            )
-        };
-        let found = corrected(&reinstated(5, 40).unwrap(), &segments(), true);
-        assert_eq!(found, Some(epochs(&RIGHT)));
-        assert_eq!(reinstated(7, 40), None, "the checkpoint was corrupt");
-        assert_eq!(
-            reinstated(3, 30),
-            None,
-            "the log's own history is in the archive"
-        );
     }
 
     #[test]

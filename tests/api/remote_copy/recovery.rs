@@ -486,6 +486,42 @@ fn offsets_that_a_restored_node_reuses_during_an_outage_keep_both_histories() {
     assert_eq!(Vec::from_iter(consumed.lines()), values);
 }
 
+#[test]
+fn corrupt_epoch_of_the_only_local_batch_hides_no_remote_segment() {
+    for stop in [Broker::stop, Broker::kill] {
+        let (remote, directory) = (Remote::new(), Directory::new());
+        let broker = remote.broker(&directory, &[]);
+        let topic = archived(&broker);
+        broker.stop();
+        let broker = remote.broker(&directory, &[]);
+        assert_eq!(first_append(&broker, &topic), 6);
+        fill(&mut broker.client(), &topic, 2);
+        await_local_start(&broker, &topic, 8);
+        let segment = broker.partition(&topic, 0).join(format!("{:020}.log", 8));
+        broker.stop();
+        stop(remote.broker(&directory, &[]));
+        // The last byte of the batch's leader epoch, which becomes 0.
+        flip(&segment, 15, fs::read(&segment).unwrap()[15]);
+
+        stop(remote.broker(&directory, &[NO_METADATA]));
+        let broker = remote.broker(&directory, &[]);
+        read_all(&mut broker.client(), &topic, 0..9);
+    }
+}
+
+#[test]
+fn corrupt_checkpoint_that_only_one_batch_contradicts_hides_no_remote_segment() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = archived(&broker);
+    let checkpoint = broker.partition(&topic, 0).join("leader-epoch-checkpoint");
+    broker.stop();
+    fs::write(checkpoint, "0\n1\n8 0\n").unwrap();
+    let broker = remote.broker(&directory, &[]);
+    read_all(&mut broker.client(), &topic, 0..6);
+    until(|| epochs(&broker, &topic), |text| text.contains("\n0 0\n"));
+}
+
 /// Topic `t` with a transaction of producer 1, whose records are only in the store.
 fn archived_transaction(broker: &Broker) -> Topic {
     let topic = broker.topic_with("t", 1, &[TIERED, SMALL_SEGMENTS, NOTHING_LOCAL]);
