@@ -37,5 +37,5 @@ fn emptied_replica_waits_for_listed_manifests_that_fail_to_download() {
     assert_eq!(produce().error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     fs::rename(saved, manifest).unwrap();
     let accepted = until(produce, |it| it.error_code == ErrorCode::NONE);
-    assert_eq!(accepted.base_offset, 2);
+    assert_eq!(accepted.base_offset, 3, "the lost record had offset 2");
 }

@@ -342,7 +342,8 @@ fn restored_from_backup(remote: &Remote, directory: &Directory, restored: &Path)
 
 #[test]
 fn sole_replica_from_a_backup_continues_after_the_archive() {
-    for restored in ["data", "t-0"] {
+    // The checkpoints outside the partition's directory know of offset 8.
+    for (restored, next) in [("data", 8), ("t-0", 9)] {
         let (remote, directory) = (Remote::new(), Directory::new());
         let path = match restored {
             "data" => directory.data(),
@@ -350,9 +351,51 @@ fn sole_replica_from_a_backup_continues_after_the_archive() {
         };
         let topic = restored_from_backup(&remote, &directory, &path);
         let broker = remote.broker(&directory, &[]);
-        assert_eq!(first_append(&broker, &topic), 8, "{restored}");
-        read_all(&mut broker.client(), &topic, 0..9);
+        assert_eq!(first_append(&broker, &topic), next, "{restored}");
+        read_all(&mut broker.client(), &topic, 0..8);
+        read_all(&mut broker.client(), &topic, next..next + 1);
     }
+}
+
+#[test]
+fn log_that_has_lost_records_does_not_trust_an_empty_index_during_an_outage() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = archived(&broker);
+    let log = broker.partition(&topic, 0);
+    broker.stop();
+    for file in [files_with(&log, "0000"), files_with(&log, "millstream")].concat() {
+        fs::remove_file(file).unwrap();
+    }
+    fs::remove_dir_all(directory.data().join(format!("{METADATA_TOPIC}-0"))).unwrap();
+    remote.set_available(false);
+    let broker = remote.broker(&directory, &[]);
+    until(
+        || broker.said(),
+        |said| said.contains("loaded the metadata of 0") && said.contains("failed to list"),
+    );
+    let health = || run(&broker, "cluster health").out;
+    until(health, |out| out.contains("t-0 may have lost its log"));
+    remote.set_available(true);
+    assert_eq!(first_append(&broker, &topic), 6);
+    read_all(&mut broker.client(), &topic, 0..5);
+}
+
+#[test]
+fn sole_replica_skips_the_lost_offsets_that_were_not_uploaded() {
+    let (remote, directory) = (Remote::new(), Directory::new());
+    let broker = remote.broker(&directory, &[]);
+    let topic = archived(&broker);
+    let log = broker.partition(&topic, 0);
+    broker.stop();
+    fs::remove_dir_all(log).unwrap();
+    let broker = remote.broker(&directory, &[]);
+    assert_eq!(first_append(&broker, &topic), 6);
+    fill(&mut broker.client(), &topic, 2);
+    await_local_start(&broker, &topic, 8);
+    let consumed = run(&broker, "consume t --exit").ok();
+    let lengths = Vec::from_iter(consumed.lines().map(str::len));
+    assert_eq!(lengths, [300, 300, 300, 300, 300, "new".len(), 300, 300]);
 }
 
 #[test]
@@ -367,7 +410,7 @@ fn restored_replica_that_the_metadata_topic_refutes_waits_out_an_outage() {
     let health = || run(&broker, "cluster health").out;
     until(health, |out| out.contains("t-0 may have lost its log"));
     remote.set_available(true);
-    assert_eq!(first_append(&broker, &topic), 8);
+    assert_eq!(first_append(&broker, &topic), 9);
 }
 
 #[test]

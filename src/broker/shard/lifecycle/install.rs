@@ -840,17 +840,8 @@ fn report_lost_end(partition: &mut Partition, before: Remembered, is_registry: b
         partition.id.index
     );
     // These logs get their records again, from the remote store or from the source.
-    let is_refilled = partition.is_tiered()
-        || *partition.topic == *METADATA_TOPIC
-        || partition.mirror().is_some();
-    let fits_segment = lost.end
-        <= partition
-            .store
-            .log()
-            .active_segment()
-            .base
-            .plus(i32::MAX.into());
-    if !is_refilled && !is_registry && fits_segment {
+    let is_refilled = *partition.topic == *METADATA_TOPIC || partition.mirror().is_some();
+    if !is_refilled && !is_registry {
         partition.store.skip_before_leading();
     }
     partition.store.repairs().add_lost_range(lost);

@@ -302,12 +302,13 @@ impl Replicator<'_> {
         };
         let is_tiered = partition.store.log().is_tiered();
         let is_skipping = partition.store.log().pending_skip == PendingSkip::Due;
-        let lost = partition
-            .store
-            .integrity()
-            .lost_ranges()
-            .filter(|_| !is_tiered);
-        let lost_end = lost.map(|it| it.end).max().unwrap_or_default();
+        // One batch skips them, and its segment's index has 31 bits for an offset.
+        let limit = (partition.store.log().active_segment().base).plus(i32::MAX.into());
+        let lost_ends = partition.store.integrity().lost_ranges().map(|it| it.end);
+        let lost_end = lost_ends
+            .filter(|it| *it <= limit)
+            .max()
+            .unwrap_or_default();
         let then = move |_: &mut ReplicationService, job: &mut _, _, loaded, _: &mut Outbox| {
             let loaded = Box::new(loaded);
             *job = Some(FinishedJob::Reopen { slot, cut, loaded });
