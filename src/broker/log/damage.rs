@@ -18,6 +18,8 @@ pub(crate) struct Damage {
     pub(crate) lost: Vec<Range<Offset>>,
     /// The log was opened as if the files had these.
     pub(crate) headers: Vec<RestoredHeader>,
+    /// Corrupt batches in the order of their discovery, which have to leave the files before the log is opened again.
+    pub(crate) to_remove: Vec<super::Corruption>,
     /// Where corrupt ranges began before the log was reopened.
     pub(crate) formerly_corrupt: Vec<Offset>,
 }

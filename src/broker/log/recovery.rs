@@ -14,7 +14,7 @@ mod trusted;
 mod undecided;
 
 pub(crate) use corrupt::OnCorruption;
-pub(crate) use flipped_bit::find_flipped_bit;
+pub(crate) use flipped_bit::{FlippedBit, find_flipped_bit};
 pub(crate) use snapshots::LostSnapshot;
 
 use super::aborted::Aborted;
@@ -31,7 +31,7 @@ use super::segment::{Segment, Tail};
 use super::tier::Tier;
 use super::time::largest_time;
 use super::unconfirmed::Unconfirmed;
-use super::verify::{has_stray_epoch_at, is_displaced};
+use super::verify::{Corruption, Flaw, has_stray_epoch_at, is_displaced};
 use crate::batch::Header;
 use crate::mutation::{Mutation, planted};
 use crate::types::{LeaderEpoch, Offset, Timestamp};
@@ -224,6 +224,7 @@ pub(crate) fn load_in_tier(
         given_up: Vec::new(),
         found: Vec::new(),
         restored: Vec::new(),
+        to_remove: Vec::new(),
         rebuilt: Vec::new(),
         snapshots: Vec::new(),
         bad_snapshots: Vec::new(),
@@ -240,6 +241,10 @@ pub(crate) fn load_in_tier(
     loaded.log.is_tiered = is_tiered;
     if !loading.restored.is_empty() {
         loaded.log.damage.get_or_insert_default().headers = std::mem::take(&mut loading.restored);
+    }
+    if !loading.to_remove.is_empty() {
+        loaded.log.damage.get_or_insert_default().to_remove =
+            std::mem::take(&mut loading.to_remove);
     }
     if let Some(high_watermark) = high_watermark {
         loading.restore_undecided(&mut loaded.log, high_watermark)?;
@@ -264,6 +269,7 @@ struct Loading<'a> {
     now: Timestamp,
     found: Vec<Found>,
     restored: Vec<RestoredHeader>,
+    to_remove: Vec<Corruption>,
     rebuilt: Vec<Rebuilt>,
     snapshots: Vec<(Offset, Vec<u8>)>,
     bad_snapshots: Vec<Offset>,
@@ -742,7 +748,15 @@ impl Loading<'_> {
                 let found = self.header_of_kept(at, &mut walk, position, read.end);
                 kept = found.map_err(failed(base, FileKind::Log))?;
             }
-            if kept.is_some() {
+            if let Some(kept) = kept {
+                if self.on_corruption == OnCorruption::Remove {
+                    self.to_remove.push(Corruption {
+                        segment: base,
+                        bytes: position..position + kept.size() as u64,
+                        offsets: read.end..kept.next_offset(),
+                        flaw: Flaw::Crc,
+                    });
+                }
                 self.found.push(Found::Damaged {
                     segment: base,
                     position,

@@ -4,10 +4,10 @@
 //! the log's end, and it or its predecessor has the log's last epoch. In a compacted log it may also begin later, if the log
 //! has all that precedes it in the quarantine.
 //!
-//! A replica that is about to lead corrects a single flipped bit in a batch that no other replica has sent. It may skip a batch
-//! with worse damage, but no marker, whose loss would give a transaction another outcome, and no write that a power failure has torn.
+//! A replica that is about to lead may skip a corrupt batch that no other replica has sent, but no marker, whose loss would give a
+//! transaction another outcome, and no write that a power failure has torn. It corrects a single flipped bit in a marker.
 
-use super::recovery::find_flipped_bit;
+use super::recovery::{FlippedBit, find_flipped_bit};
 use super::scan::{Source, Walk};
 use super::verify::{MARKER_BYTES, has_stray_epoch};
 use crate::batch::{HEADER_BYTES, Header};
@@ -40,7 +40,7 @@ pub(crate) struct TailCursor {
 pub(crate) enum Continuation {
     /// Intact batches of one epoch that continue the log.
     Batches(Vec<u8>),
-    /// One batch, in which a flipped bit has been set right.
+    /// One batch, in which a [`FlippedBit::Proven`] has been set right.
     Corrected(Vec<u8>),
     /// Intact batches, of which the first follows a corrupt batch at the log's end.
     AfterCorrupt(Vec<u8>),
@@ -90,14 +90,21 @@ impl TailCursor {
                         && it.leader_epoch <= header.leader_epoch
                 };
                 if let Some(corrupt) = corrupt.filter(is_only_between) {
-                    if let Some(batch) = corrected(file, &mut walk, segment, bytes.clone())?
-                        && Header::read(&batch).is_some_and(|it| fills_gap(&it))
-                    {
-                        return Ok(Continuation::Corrected(batch));
+                    match find_flipped_bit(file, bytes.start)? {
+                        Some(FlippedBit::Proven { position, byte }) => {
+                            let mut batch = walk.window(bytes.start, corrupt.size())?.to_vec();
+                            batch[(position - bytes.start) as usize] = byte;
+                            if Header::read(&batch).is_some_and(|it| fills_gap(&it)) {
+                                return Ok(Continuation::Corrected(batch));
+                            }
+                        }
+                        Some(FlippedBit::InRecords(written)) => skips_corrupt = fills_gap(&written),
+                        None => {
+                            skips_corrupt = fills_gap(&corrupt)
+                                && !may_be_marker(&corrupt)
+                                && !may_be_torn(&mut walk, bytes)?;
+                        }
                     }
-                    skips_corrupt = fills_gap(&corrupt)
-                        && !may_be_marker(&corrupt)
-                        && !may_be_torn(&mut walk, bytes)?;
                 }
                 *self = TailCursor {
                     position,
@@ -157,22 +164,6 @@ fn is_next_batch(header: &Header, end: Offset, last_epoch: LeaderEpoch) -> bool 
 
 fn may_be_marker(header: &Header) -> bool {
     header.is_control() || header.is_transactional() && MARKER_BYTES.contains(&header.size())
-}
-
-/// The batch in those bytes as it was written, if its CRC locates a flipped bit.
-fn corrected(
-    file: &dyn Source,
-    walk: &mut Walk<'_>,
-    segment: Offset,
-    bytes: Range<u64>,
-) -> io::Result<Option<Vec<u8>>> {
-    let Some(correction) = find_flipped_bit(file, segment, bytes.start, false)? else {
-        return Ok(None);
-    };
-    let length = (bytes.end - bytes.start) as usize;
-    let mut batch = walk.window(bytes.start, length)?.to_vec();
-    batch[(correction.position - bytes.start) as usize] = correction.byte;
-    Ok(Some(batch))
 }
 
 /// Whether a batch has the zeros of a sector that was never written.

@@ -24,6 +24,7 @@ use crate::sorted::SortedMap;
 use crate::types::{Offset, Timestamp, TopicId};
 use lost_segments::{Evidence, LostSegments};
 use millstream_formats::internal::ColdSort;
+use millstream_remote::METADATA_TOPIC;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -185,10 +186,16 @@ impl LogToLoad {
         let has_abort_checksums = has_file(log::abort_checksums::FILE_NAME);
         let has_caught_up = has_file(caught_up::FILE_NAME);
         let stored_start = names.and_then(|names| StoredStart::read(disk, &self.directory, &names));
-        let name = self.directory.file_name().unwrap_or_default();
+        let name = self
+            .directory
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy();
+        // The remote metadata is rebuilt from the store where it is corrupt.
+        let is_replayed = name.starts_with("__") && !name.starts_with(METADATA_TOPIC);
         let on_corruption = match is_only_copy {
             false => OnCorruption::Truncate,
-            true if name.as_encoded_bytes().starts_with(b"__") => OnCorruption::Restore,
+            true if is_replayed => OnCorruption::Remove,
             true => OnCorruption::Keep,
         };
         let mut opened = open_cut(
@@ -386,6 +393,19 @@ fn open_cut(
             break;
         }
         loaded = load(Tier::of(is_tiered))?;
+    }
+    let removed = corrections::remove_batches(disk, directory, &loaded.log, now)?;
+    if !removed.is_empty() {
+        let how = (is_replicated, on_corruption, Tier::of(is_tiered), unwritten);
+        let mut opened = open_cut(disk, directory, config, remembered, how, cut, now)?;
+        opened.log.has_quarantined = true;
+        opened
+            .log
+            .damage
+            .get_or_insert_default()
+            .lost
+            .extend(removed);
+        return Ok(opened);
     }
     loaded
         .keep_remote_epochs(epochs.as_deref(), segments())

@@ -54,7 +54,6 @@ fn a_follower_takes_from_its_quarantine_what_is_corrupt_on_its_leader() {
 
 #[test]
 fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
-    // A single flipped bit is corrected.
     for (corrupt, bits) in [(&[0][..], 3), (&[2, 4], 3), (&[2, 4], 1)] {
         let mut three = Three::start(&["min.insync.replicas=2"]);
         let topic = three.topic_on("t", &[2, 3]);
@@ -71,8 +70,7 @@ fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
         for offset in corrupt {
             flip(&segments[1], (offset + 1) * size - 2, bits);
         }
-        let lost = if bits == 1 { &[] } else { corrupt };
-        let kept = (0..).zip(values).filter(|(at, _)| !lost.contains(at));
+        let kept = (0..).zip(values).filter(|(at, _)| !corrupt.contains(at));
         let expected: String = kept.map(|(_, value)| format!("{value}\n")).collect();
 
         let check = |three: &Three| {
@@ -85,10 +83,8 @@ fn the_elected_replica_keeps_the_records_after_batches_that_no_replica_has() {
         };
         [2, 3].into_iter().for_each(|id| three.start_broker(id));
         check(&three);
-        if let Some(offset) = lost.first() {
-            let offsets = format!("offsets {offset} to {offset} of t-0");
-            await_finding(three.broker(3), "lost_records", &offsets);
-        }
+        let offsets = format!("offsets {0} to {0} of t-0", corrupt[0]);
+        await_finding(three.broker(3), "lost_records", &offsets);
 
         // After the next crash, its recovery does not take the gaps for damage.
         three.take(3).kill();

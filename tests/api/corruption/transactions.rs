@@ -134,7 +134,7 @@ fn an_only_replica_keeps_the_outcomes_of_transactions_whose_markers_are_lost() {
 }
 
 #[test]
-fn an_only_replica_corrects_flipped_bits_in_markers_and_internal_topics() {
+fn an_only_replica_corrects_markers_and_removes_corrupt_batches_of_internal_topics() {
     let directory = Directory::new();
     let settings = [UNVERIFIED, "offsets.topic.num.partitions=1"];
     let broker = Broker::start(&directory, &settings);
@@ -162,7 +162,14 @@ fn an_only_replica_corrects_flipped_bits_in_markers_and_internal_topics() {
 
     let broker = Broker::start(&directory, &settings);
     assert_eq!(fs::read(&segment).unwrap(), intact[0]);
-    assert!(fs::read(&offsets).unwrap().starts_with(&intact[1]));
+    let (second, _) = scan(&intact[1]).nth(1).unwrap();
+    assert!(
+        fs::read(&offsets)
+            .unwrap()
+            .starts_with(&intact[1][second..])
+    );
+    let resumed = run_at(&broker, &["consume", "t", "--group", "h", "--exit"], b"");
+    assert_eq!(resumed.ok(), "");
     let fetched = read_committed(&mut broker.client(), &topic, 0);
     assert_eq!(aborted(&fetched), [(7, 1), (7, 4)]);
 }

@@ -6,11 +6,11 @@
 //! | Damage | Outcome |
 //! |---|---|
 //! | One bit of a base offset, a length or a format | The header is restored, because the CRC still proves the records |
-//! | A batch fails its CRC | It is kept if what follows confirms its extent |
+//! | A batch fails its CRC | It is kept if what follows confirms its extent, or if one bit of its records has flipped |
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
-//! | One bit of a batch that cannot be kept, such as a marker | The caller corrects it (`flipped_bit`) and loads again |
+//! | One bit of a transaction marker | The caller corrects it (`flipped_bit`) and loads again |
 
-use super::{LoadError, Loading, Read, failed};
+use super::{FlippedBit, LoadError, Loading, Read, failed, find_flipped_bit};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::damage::{Fault, Found, RestoredHeader};
 use crate::log::names::FileKind;
@@ -32,8 +32,8 @@ const UNWRITTEN_BYTES: u64 = 8;
 pub(crate) enum OnCorruption {
     /// The log ends there, because another replica has the rest.
     Truncate,
-    /// It ends there unless the batch can be restored, because the broker replays the log and cannot skip a batch.
-    Restore,
+    /// The caller removes a batch that would be kept, because a coordinator replays the log and cannot pass a corrupt one.
+    Remove,
     /// See the module.
     Keep,
 }
@@ -157,8 +157,7 @@ impl Loading<'_> {
         Ok(Some(producers))
     }
 
-    /// The header by which recovery passes a batch with a wrong CRC, if the batch is kept. The preceding batches
-    /// end at `end`. The next batch, or the name of the next segment, must confirm its length and its offsets.
+    /// The header by which recovery passes a batch with a wrong CRC, if the batch is kept. The preceding batches end at `end`.
     pub(super) fn header_of_kept(
         &self,
         at: usize,
@@ -166,9 +165,30 @@ impl Loading<'_> {
         position: u64,
         end: Offset,
     ) -> io::Result<Option<Header>> {
-        if !self.keeps_corrupt() {
+        if self.on_corruption == OnCorruption::Truncate {
             return Ok(None);
         }
+        let confirmed = self.confirmed_header(at, walk, position, end)?;
+        if confirmed.is_some() || self.is_sound {
+            return Ok(confirmed);
+        }
+        let (files, later) = (&self.files.segments[at], &self.files.segments[at + 1..]);
+        let Some(FlippedBit::InRecords(header)) = find_flipped_bit(files.log, position)? else {
+            return Ok(None);
+        };
+        let is_followed = later.iter().any(|it| it.log.length() > 0)
+            || has_intact_batch(files.log, files.base, position + header.size() as u64)?;
+        Ok(is_followed.then_some(header))
+    }
+
+    /// The header of a corrupt batch, if the next batch, or the name of the next segment, confirms its length and its offsets.
+    fn confirmed_header(
+        &self,
+        at: usize,
+        walk: &mut Walk<'_>,
+        position: u64,
+        end: Offset,
+    ) -> io::Result<Option<Header>> {
         let files = &self.files.segments[at];
         let length = files.log.length();
         let Some(mut stored) = walk.header(position)?.filter(Header::is_plausible) else {
@@ -182,7 +202,8 @@ impl Loading<'_> {
         if stored.is_transactional() {
             let next = self.files.segments.get(at + 1);
             // A repair may bring the batch of a closed segment back, and then needs the stored transaction index.
-            if self.is_sound || next.is_some_and(|next| self.stored_snapshot(next.base).is_some()) {
+            let is_closed = next.is_some_and(|next| self.stored_snapshot(next.base).is_some());
+            if self.keeps_corrupt() && (self.is_sound || is_closed) {
                 return Ok(None);
             }
             // A corrupt producer id would begin a transaction that no marker ends.

@@ -1,62 +1,89 @@
-//! Locates a single flipped bit by a batch's CRC, for a log that would otherwise lose intact records to it.
+//! Tells a flipped bit from a torn write by a batch's CRC, for a log that would otherwise lose the intact records after it.
 //!
 //! CRC-32C gives each bit of a batch a syndrome of its own, and two flipped bits never have that of one. Heavier damage
-//! matches one of N bits with a probability of N / 2^32, so few bits are tried, and none of a torn tail's records.
+//! matches one of N bits with a probability of N / 2^32. So the CRC alone corrects nothing: a batch of records stays corrupt.
 
-use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};
-use crate::log::salvage::has_intact_batch;
+use crate::batch::{self, HEADER_BYTES, Header, MAGIC_V2};
 use crate::log::scan::{Source, Walk};
-use crate::log::verify::MARKER_BYTES;
-use crate::types::Offset;
 use std::io;
 
 /// Of a larger batch only the header is searched.
-const SEARCHED_BYTES_MAX: u64 = 4096;
+const SEARCHED_BYTES_MAX: usize = 4096;
 const CRC_BYTES: u64 = 4;
 /// The polynomial of CRC-32C, with its bits reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// The true value of one byte of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Correction {
-    pub(crate) position: u64,
-    pub(crate) byte: u8,
+pub(crate) enum FlippedBit {
+    /// The true value of a byte of the segment, with evidence besides the CRC: it yields a well-formed transaction marker, or
+    /// clears the sign of a last offset delta, which is never negative.
+    Proven { position: u64, byte: u8 },
+    /// The batch is neither torn nor a marker. This was its header, by which the log can go on after it.
+    InRecords(Header),
 }
 
-/// What makes the batch at `position` intact, if it may be a marker or intact batches follow it. `is_last` says that no later
-/// segment exists.
-pub(crate) fn find_flipped_bit(
-    log: &dyn Source,
-    segment: Offset,
-    position: u64,
-    is_last: bool,
-) -> io::Result<Option<Correction>> {
+impl FlippedBit {
+    /// The position and the value of the byte, if it may be written.
+    pub(crate) fn correction(&self) -> Option<(u64, u8)> {
+        match *self {
+            FlippedBit::Proven { position, byte } => Some((position, byte)),
+            FlippedBit::InRecords(_) => None,
+        }
+    }
+}
+
+/// The single flipped bit that explains why the batch at `position` fails its CRC, if there is one.
+pub(crate) fn find_flipped_bit(log: &dyn Source, position: u64) -> io::Result<Option<FlippedBit>> {
     let length = log.length();
     if position + HEADER_BYTES as u64 > length {
         return Ok(None);
     }
     let mut walk = Walk::whole(log, length);
-    let header = Header::read(walk.window(position, HEADER_BYTES)?).expect("a header's bytes");
-    let size = header.size() as u64;
-    let end = position + size;
-    if header.magic != MAGIC_V2 || header.size() < HEADER_BYTES || end > length {
+    let stored = Header::read(walk.window(position, HEADER_BYTES)?).expect("a header's bytes");
+    let size = stored.size();
+    if stored.magic != MAGIC_V2 || size < HEADER_BYTES || position + size as u64 > length {
         return Ok(None);
     }
-    let is_at_end = is_last && !has_intact_batch(log, segment, end)?;
-    let may_be_marker =
-        MARKER_BYTES.contains(&header.size()) && (header.is_control() || header.is_transactional());
-    if is_at_end && !may_be_marker {
-        return Ok(None);
-    }
-    let syndrome = walk.crc(position, &header)? ^ header.crc;
-    let found = locate(syndrome, header.crc_of_kind().1 as u64, size)
-        .filter(|(at, _)| size <= SEARCHED_BYTES_MAX || *at < HEADER_BYTES as u64);
-    let Some((at, mask)) = found else {
+    let searched = match size {
+        ..=SEARCHED_BYTES_MAX => size,
+        _ => HEADER_BYTES,
+    };
+    let syndrome = walk.crc(position, &stored)? ^ stored.crc;
+    let found = locate(syndrome, stored.crc_of_kind().1 as u64, size as u64);
+    let Some((at, mask)) = found.filter(|(at, _)| *at < searched as u64) else {
         return Ok(None);
     };
-    let position = position + at;
-    let byte = walk.window(position, 1)?[0] ^ mask;
-    Ok(Some(Correction { position, byte }))
+    let mut bytes = walk.window(position, searched)?.to_vec();
+    bytes[at as usize] ^= mask;
+    let Some(header) = Header::read(&bytes).filter(Header::is_plausible) else {
+        return Ok(None);
+    };
+    if !stored.is_plausible() || is_marker(&header, &bytes[HEADER_BYTES..]) {
+        let (position, byte) = (position + at, bytes[at as usize]);
+        return Ok(Some(FlippedBit::Proven { position, byte }));
+    }
+    // Compaction leaves control batches without a record.
+    let may_be_marker = header.is_control() && size > HEADER_BYTES;
+    Ok((!may_be_marker).then_some(FlippedBit::InRecords(header)))
+}
+
+/// Whether every field is as brokers write it in a transaction marker.
+fn is_marker(header: &Header, body: &[u8]) -> bool {
+    let mut records = batch::records(body);
+    let (Some(Ok(record)), None) = (records.next(), records.next()) else {
+        return false;
+    };
+    header.is_control()
+        && header.is_transactional()
+        && header.has_producer()
+        && header.codec_id() == 0
+        && (header.record_count, header.last_offset_delta) == (1, 0)
+        && header.base_sequence == -1
+        && (record.attributes, record.offset_delta) == (0, 0)
+        && header.time_of(&record) == header.max_timestamp
+        && matches!(record.key, Some([0, 0, 0, 0 | 1]))
+        && matches!(record.value, Some([0, 0, _, _, _, _]))
+        && record.headers.is_empty()
 }
 
 /// The byte and the bit with that syndrome, in a batch whose CRC directly precedes the bytes `start..end` that it covers.

@@ -1,6 +1,7 @@
 //! Recovery of an only replica that has a corrupt batch.
 
 use super::*;
+use crate::log::recovery::FlippedBit;
 
 #[test]
 fn an_only_replica_keeps_the_batches_after_a_corrupt_one() {
@@ -46,20 +47,74 @@ fn an_unwritten_sector_ends_an_only_replica_unless_it_was_durable() {
     assert_eq!(disk.load(config(), 1, false).log.log_end(), Offset(2));
 }
 
+/// The byte with the sign of a batch's last offset delta.
+const DELTA_SIGN: (usize, u8) = (23, 0x80);
+
 #[test]
-fn the_crc_locates_any_flipped_bit_and_no_pair() {
-    let first = batch(2, 20, NOW.0);
-    let intact = [&first[..], &placed(&first, Offset(2), EPOCH)].concat();
-    let find = |file: &[u8]| find_flipped_bit(&Bytes(file), Offset(0), 0, true).unwrap();
+fn no_flipped_bit_of_a_record_is_corrected() {
+    let intact = batch(2, 20, NOW.0);
+    let find = |file: &[u8]| find_flipped_bit(&Bytes(file), 0).unwrap();
     assert_eq!(find(&intact), None);
-    for bit in 17 * 8..first.len() * 8 {
-        let (mut file, at) = (intact.clone(), bit / 8);
-        file[at] ^= 1 << (bit % 8);
-        let found = find(&file).map(|it| (it.position, it.byte));
-        assert_eq!(found, Some((at as u64, intact[at])), "bit {bit}");
-        assert_eq!(find(&file[..first.len()]), None, "it ends the log");
+    for bit in 17 * 8..intact.len() * 8 {
+        let (mut file, at, mask) = (intact.clone(), bit / 8, 1 << (bit % 8));
+        file[at] ^= mask;
+        let expected = match (at, mask) {
+            DELTA_SIGN => FlippedBit::Proven {
+                position: at as u64,
+                byte: 0,
+            },
+            _ => FlippedBit::InRecords(Header::read(&intact).unwrap()),
+        };
+        assert_eq!(find(&file), Some(expected), "bit {bit}");
         file[70] ^= 1;
         assert_eq!(find(&file), None, "bit {bit} and another");
+    }
+}
+
+#[test]
+fn only_a_well_formed_marker_is_corrected() {
+    for (kind, is_marker) in [(0, true), (1, true), (2, false)] {
+        let producer = builder().producer(ProducerId(5), ProducerEpoch(0), -1);
+        let mut marker = producer.transactional().control();
+        marker.push_control(NOW, kind, &[0; 6]);
+        let intact = marker.finish();
+        for bit in 17 * 8..intact.len() * 8 {
+            let (mut file, at, mask) = (intact.clone(), bit / 8, 1 << (bit % 8));
+            file[at] ^= mask;
+            let proven = FlippedBit::Proven {
+                position: at as u64,
+                byte: intact[at],
+            };
+            let expected = (is_marker || (at, mask) == DELTA_SIGN).then_some(proven);
+            assert_eq!(
+                find_flipped_bit(&Bytes(&file), 0).unwrap(),
+                expected,
+                "bit {bit}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_flipped_bit_ends_no_only_replica_although_its_batch_looks_torn_or_like_a_marker() {
+    let producer = builder().producer(ProducerId(5), ProducerEpoch(0), 0);
+    let mut first = producer.transactional();
+    first.push(NOW, None, Some(&[0; 12]), &[]);
+    let first = first.finish();
+    let mut store = Store::new(config());
+    store.append(&first).unwrap();
+    store.append(&batch(1, 10, NOW.0)).unwrap();
+    store.disk.keeps_corrupt = true;
+    let flips = (17 * 8..first.len() * 8).map(|bit| (bit / 8, 1 << (bit % 8)));
+    for (at, mask) in flips.filter(|it| *it != DELTA_SIGN) {
+        let mut disk = store.disk.clone();
+        disk.log(0)[at] ^= mask;
+        let loaded = disk.load(config(), 0, false);
+        assert_eq!(
+            (loaded.cut, loaded.log.log_end()),
+            (None, Offset(2)),
+            "{at} {mask}"
+        );
     }
 }
 

@@ -266,21 +266,30 @@ fn an_elected_replica_skips_one_corrupt_batch_unless_it_is_torn_or_may_be_a_mark
 }
 
 #[test]
-fn an_elected_replica_corrects_any_flipped_bit_that_the_crc_covers() {
-    let (_, intact, size) = written();
-    for bit in 8 * 17..8 * size {
-        let mut tail = intact[size..4 * size].to_vec();
-        tail[bit / 8] ^= 1 << (bit % 8);
-        let mut cursor = TailCursor::at_start(true);
-        let found = [2, 4].map(|end| {
-            let (file, segment) = (Bytes(&tail), (Offset(0), None));
-            (cursor.continuation(&file, segment, Offset(end), LeaderEpoch(3))).unwrap()
-        });
-        let expected = [
-            Continuation::Corrected(intact[size..2 * size].to_vec()),
-            Continuation::Batches(intact[2 * size..4 * size].to_vec()),
-        ];
-        assert_eq!(found, expected, "bit {bit}");
+fn an_elected_replica_skips_records_with_any_flipped_bit_and_corrects_a_marker() {
+    const EPOCH: LeaderEpoch = LeaderEpoch(3);
+    let of = |sequence| {
+        let batch = Builder::new(Offset(4), EPOCH).transactional();
+        batch.producer(ProducerId(5), ProducerEpoch(0), sequence)
+    };
+    // These records have the size of a marker, and end with zeros like a torn write.
+    let (mut records, mut marker) = (of(0), of(-1).control());
+    records.push(NOW, None, Some(&[0; 12]), &[]);
+    marker.push_control(NOW, 0, &[0; 6]);
+    let rest = placed(&batch(2, 5, NOW.0), Offset(5), EPOCH);
+    for (first, is_marker) in [(records.finish(), false), (marker.finish(), true)] {
+        for bit in 8 * 17..8 * first.len() {
+            let mut tail = [&first[..], &rest].concat();
+            tail[bit / 8] ^= 1 << (bit % 8);
+            let is_negative = !Header::read(&tail).unwrap().is_plausible();
+            let expected = match is_marker || is_negative {
+                true => Continuation::Corrected(first.clone()),
+                false => Continuation::AfterCorrupt(rest.clone()),
+            };
+            let mut cursor = TailCursor::at_start(true);
+            let found = cursor.continuation(&Bytes(&tail), (Offset(0), None), Offset(4), EPOCH);
+            assert_eq!(found.unwrap(), expected, "bit {bit}");
+        }
     }
 }
 

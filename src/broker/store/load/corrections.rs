@@ -1,12 +1,17 @@
-//! Undoes flipped bits in the segments of an only copy. Each write changes one bit, so a crash cannot tear it.
+//! Changes the segments of an only copy so that a corrupt batch does not cost the intact ones after it.
+//!
+//! A correction changes one bit, and a removal replaces the file, so a crash can tear neither.
 
 use crate::io::{Disk, OpenMode};
-use crate::log::{self, FileKind, Found, Loaded, Log};
+use crate::log::{self, Corruption, FileKind, Found, Loaded, Log, Source, Stage};
 use crate::store::files::{self, FileSource};
+use crate::store::{quarantine, splice};
+use crate::types::{Offset, Timestamp};
 use std::io::Result;
+use std::ops::Range;
 use std::path::Path;
 
-/// The most bits that one opening corrects by their CRC. Each repeats the recovery.
+/// The most bits that one opening corrects. Each repeats the recovery.
 pub(super) const FLIPPED_BITS_MAX: usize = 16;
 
 /// Writes the headers with which the log was opened.
@@ -28,7 +33,7 @@ pub(super) fn write_restored_headers(disk: &dyn Disk, directory: &Path, log: &Lo
     Ok(())
 }
 
-/// Corrects the batch at which a load would truncate the log, if one of its bits has flipped. Returns whether it has.
+/// Corrects the batch at which a load would truncate the log, if it has a flipped bit that is proven. Returns whether it has.
 pub(super) fn correct_flipped_bit(
     disk: &dyn Disk,
     directory: &Path,
@@ -44,17 +49,71 @@ pub(super) fn correct_flipped_bit(
     let name = log::file_name(segment, FileKind::Log);
     let path = directory.join(&name);
     let file = FileSource::new(disk, disk.open(&path, OpenMode::Read)?)?;
-    let is_last = loaded.drop_segments.is_empty();
-    let Some(correction) = log::find_flipped_bit(&file, segment, position, is_last)? else {
+    let Some((position, byte)) =
+        log::find_flipped_bit(&file, position)?.and_then(|it| it.correction())
+    else {
         return Ok(false);
     };
-    overwrite(disk, &path, correction.position, &[correction.byte])?;
-    warn!(
-        directory = %directory.display(),
-        "corrected a flipped bit at byte {} of {name}",
-        correction.position
-    );
+    overwrite(disk, &path, position, &[byte])?;
+    warn!(directory = %directory.display(), "corrected a flipped bit at byte {position} of {name}");
     Ok(true)
+}
+
+/// Moves the corrupt batches of the first segment that has any to the quarantine. Returns their offsets.
+pub(super) fn remove_batches(
+    disk: &dyn Disk,
+    directory: &Path,
+    log: &Log,
+    now: Timestamp,
+) -> Result<Vec<Range<Offset>>> {
+    let all = log.damage.as_ref().map_or(&[][..], |it| &it.to_remove);
+    let is_next =
+        |a: &Corruption, b: &Corruption| a.segment == b.segment && a.bytes.end <= b.bytes.start;
+    let Some(batches) = all.chunk_by(is_next).next() else {
+        return Ok(Vec::new());
+    };
+    let path = |kind, stage| directory.join(log::staged_file_name(batches[0].segment, kind, stage));
+    let (live, copy) = (
+        path(FileKind::Log, Stage::Live),
+        path(FileKind::Log, Stage::Cleaned),
+    );
+    let old = FileSource::new(disk, disk.open(&live, OpenMode::Read)?)?;
+    if let Err(error) = copy_without(disk, &old, batches, &copy) {
+        files::unlink_if_there(disk, &copy)?;
+        return Err(error);
+    }
+    for batch in batches {
+        let bytes = splice::read(&old, batch.bytes.clone())?;
+        quarantine::save_corrupt(disk, directory, batch.offsets.start, &bytes, now);
+        error!(
+            directory = %directory.display(),
+            "gave up offsets {} to {}, which are corrupt, and which no other replica has",
+            batch.offsets.start,
+            batch.offsets.end.plus(-1)
+        );
+    }
+    // The next load rebuilds the indexes of a segment that lacks this one.
+    files::unlink_if_there(disk, &path(FileKind::Index, Stage::Live))?;
+    disk.sync_directory(directory)?;
+    disk.rename(&copy, &live)?;
+    disk.sync_directory(directory)?;
+    Ok(batches.iter().map(|it| it.offsets.clone()).collect())
+}
+
+fn copy_without(
+    disk: &dyn Disk,
+    old: &dyn Source,
+    batches: &[Corruption],
+    to: &Path,
+) -> Result<()> {
+    let new = disk.open(to, OpenMode::CreateNew)?;
+    let (mut from, mut size) = (0, 0);
+    for batch in batches {
+        splice::copy(disk, old, from..batch.bytes.start, &new, size)?;
+        (from, size) = (batch.bytes.end, size + batch.bytes.start - from);
+    }
+    splice::copy(disk, old, from..old.length(), &new, size)?;
+    disk.sync(&new)
 }
 
 fn overwrite(disk: &dyn Disk, path: &Path, position: u64, bytes: &[u8]) -> Result<()> {
