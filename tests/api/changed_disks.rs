@@ -414,7 +414,7 @@ fn a_compacted_replica_keeps_its_records_without_producer_snapshots() {
 }
 
 #[test]
-fn synced_records_after_a_damaged_batch_length_are_quarantined() {
+fn synced_records_after_a_damaged_batch_length_stay_in_the_log() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &[]);
     let topic = broker.topic("t", 1);
@@ -429,13 +429,13 @@ fn synced_records_after_a_damaged_batch_length_are_quarantined() {
     // One flipped bit would be restored.
     bytes[second + 9] ^= 0x60;
     fs::write(&segment, &bytes).unwrap();
-    Broker::start(&directory, &[]).stop();
-    let entries = ending_with(&directory.data(), "-damaged-stray");
-    assert_eq!(entries.len(), 1);
-    assert_eq!(
-        fs::read(entries[0].join(FIRST_SEGMENT)).unwrap(),
-        bytes[second..]
+    let broker = Broker::start(&directory, &[]);
+    until(
+        || broker.said(),
+        |log| log.contains("is damaged at offset 1"),
     );
+    broker.stop();
+    assert_eq!(fs::read(&segment).unwrap(), bytes);
 }
 
 #[test]

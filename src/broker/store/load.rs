@@ -394,6 +394,9 @@ fn open_cut(
         }
         loaded = load(Tier::of(is_tiered))?;
     }
+    if on_corruption != OnCorruption::Truncate {
+        corrections::check_no_loss(directory, &loaded, source)?;
+    }
     let removed = corrections::remove_batches(disk, directory, &loaded.log, now)?;
     if !removed.is_empty() {
         let how = (is_replicated, on_corruption, Tier::of(is_tiered), unwritten);

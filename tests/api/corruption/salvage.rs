@@ -1,7 +1,9 @@
 //! Recovery has truncated a log at a corrupt batch, and the batches after it come back from the quarantine.
 
 use super::{fill, first_segment, flip};
+use crate::broker::{Broker, Directory};
 use crate::changed_disks::wait_for_isr;
+use crate::command_line::run_at;
 use crate::delete_records::delete;
 use crate::findings::await_finding;
 use crate::members::until;
@@ -116,4 +118,35 @@ fn an_election_does_not_wait_for_a_log_that_starts_within_a_batch() {
     wait_for_isr(&three, &topic, 2);
     let consumed = three.run("consume t --from 3 --exit", "").ok();
     assert_eq!(consumed, "d\ne\nf\n");
+}
+
+#[test]
+fn an_only_replica_stays_offline_rather_than_lose_the_records_after_synced_damage() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &[]);
+    let topic = broker.topic("t", 1);
+    for value in ["a", "b", "c", "d"] {
+        broker.client().append(&topic, 0, batch(&[value]));
+    }
+    let (segment, size) = (first_segment(&broker, &topic), batch(&["a"]).len());
+    broker.stop();
+    Broker::start(&directory, &[]).kill();
+    let mut damaged = fs::read(&segment).unwrap();
+    damaged[size..3 * size].fill(0);
+    fs::write(&segment, &damaged).unwrap();
+
+    let remedy = format!("truncate -s {size} '{}'", segment.display());
+    for stop in [Broker::kill, Broker::stop, Broker::stop] {
+        let broker = Broker::start(&directory, &[]);
+        until(|| broker.said(), |log| log.contains(&remedy));
+        stop(broker);
+        assert_eq!(fs::read(&segment).unwrap(), damaged);
+    }
+
+    fs::write(&segment, &damaged[..size]).unwrap();
+    let broker = Broker::start(&directory, &[]);
+    run_at(&broker, &["produce", "t"], b"e\n").ok();
+    let consumed = run_at(&broker, &["consume", "t", "--from", "0", "--exit"], b"");
+    assert_eq!(consumed.ok(), "a\ne\n");
+    assert_eq!(broker.client().append(&topic, 0, batch(&["f"])), 5);
 }

@@ -9,6 +9,7 @@
 //! | A batch fails its CRC | It is kept if what follows confirms its extent, or if one bit of its records has flipped |
 //! | Anything else in a segment that was closed | The segment is kept, as if it lay before the recovery point |
 //! | One bit of a transaction marker | The caller corrects it (`flipped_bit`) and loads again |
+//! | Anything else that was synced, before intact batches | The caller refuses to open the log |
 
 use super::{FlippedBit, LoadError, Loading, Read, failed, find_flipped_bit};
 use crate::batch::{HEADER_BYTES, Header, MAGIC_V2};

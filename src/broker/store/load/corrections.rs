@@ -7,7 +7,7 @@ use crate::log::{self, Corruption, FileKind, Found, Loaded, Log, Source, Stage};
 use crate::store::files::{self, FileSource};
 use crate::store::{quarantine, splice};
 use crate::types::{Offset, Timestamp};
-use std::io::Result;
+use std::io::{Error, Result};
 use std::ops::Range;
 use std::path::Path;
 
@@ -57,6 +57,51 @@ pub(super) fn correct_flipped_bit(
     overwrite(disk, &path, position, &[byte])?;
     warn!(directory = %directory.display(), "corrected a flipped bit at byte {position} of {name}");
     Ok(true)
+}
+
+/// Fails if a load would truncate the log at damage that was synced, and so give up intact batches. No torn write explains it.
+pub(super) fn check_no_loss<'a>(
+    directory: &Path,
+    loaded: &Loaded,
+    source: impl Fn(Offset, FileKind) -> Option<&'a dyn Source>,
+) -> Result<()> {
+    let cut = loaded.found.iter().find_map(|found| match *found {
+        Found::Cut {
+            segment,
+            position,
+            fault,
+            durable,
+            ..
+        } => Some((segment, position, fault, durable)),
+        _ => None,
+    });
+    let Some((segment, position, fault, durable)) = cut else {
+        return Ok(());
+    };
+    // Closing a segment syncs it, and ends with the snapshot after it.
+    let next = loaded.drop_segments.iter().min();
+    if !durable
+        && next
+            .and_then(|it| source(*it, FileKind::Snapshot))
+            .is_none()
+    {
+        return Ok(());
+    }
+    let dropped = loaded.drop_segments.iter().map(|base| (*base, 0));
+    for (base, start) in dropped.chain([(segment, position)]) {
+        if let Some(file) = source(base, FileKind::Log)
+            && log::has_intact_batch(file, base, start)?
+        {
+            let path = directory.join(log::file_name(segment, FileKind::Log));
+            return Err(Error::other(format!(
+                "{path} is damaged at offset {offset} ({fault}), and no other replica has the intact records that follow. \
+                 Restore the file, or give up its records from that offset on with `truncate -s {position} '{path}'`",
+                path = path.display(),
+                offset = loaded.log.log_end(),
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Moves the corrupt batches of the first segment that has any to the quarantine. Returns their offsets.
