@@ -12,6 +12,8 @@ use std::path::PathBuf;
 pub(crate) struct Damage {
     /// Where the records are that recovery has truncated.
     pub(crate) quarantine_entry: Option<PathBuf>,
+    /// Where the synced, committed records ended by the checkpoints, if recovery has truncated some of them.
+    pub(crate) synced_end: Option<Offset>,
     /// The offsets of lost segments.
     pub(crate) gaps: Vec<super::Corruption>,
     /// The same for a sole replica, which has nowhere to copy them from.

@@ -246,6 +246,10 @@ pub(crate) fn load_in_tier(
         loaded.log.damage.get_or_insert_default().to_remove =
             std::mem::take(&mut loading.to_remove);
     }
+    let synced_end = loading.committed.min(loading.files.recovery_point);
+    if loading.files.cut.is_none() && loaded.cut.is_some() && loaded.log.log_end() < synced_end {
+        loaded.log.damage.get_or_insert_default().synced_end = Some(synced_end);
+    }
     if let Some(high_watermark) = high_watermark {
         loading.restore_undecided(&mut loaded.log, high_watermark)?;
     }

@@ -150,3 +150,44 @@ fn an_only_replica_stays_offline_rather_than_lose_the_records_after_synced_damag
     assert_eq!(consumed.ok(), "a\ne\n");
     assert_eq!(broker.client().append(&topic, 0, batch(&["f"])), 5);
 }
+
+#[test]
+fn a_restart_does_not_end_the_wait_for_synced_records_that_are_in_quarantine() {
+    let mut three = Three::start(&["min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    for value in ["a", "b", "c", "d"] {
+        three.client(2).append(&topic, 0, batch(&[value]));
+    }
+    let segments = [2, 3].map(|id| first_segment(three.broker(id), &topic));
+    [3, 2].into_iter().for_each(|id| three.take(id).stop());
+    [2, 3].into_iter().for_each(|id| three.start_broker(id));
+    wait_for_isr(&three, &topic, 2);
+    [2, 3].into_iter().for_each(|id| three.take(id).kill());
+    let size = batch(&["a"]).len();
+    for segment in &segments {
+        let mut bytes = fs::read(segment).unwrap();
+        bytes[size..3 * size].fill(0);
+        fs::write(segment, bytes).unwrap();
+    }
+    // A replica lowers its checkpoints when it truncates its log.
+    for id in [2, 3] {
+        three.start_broker(id);
+        until(|| three.broker(id).said(), |log| log.contains(" cut at "));
+        three.take(id).stop();
+    }
+    // The controller forgets their reports.
+    three.take(1).stop();
+    three.start_broker(1);
+
+    let known = three.broker(1).said().len();
+    [2, 3].into_iter().for_each(|id| three.start_broker(id));
+    until(
+        || three.broker(1).said().split_off(known),
+        |log| log.contains("every log lacks committed records"),
+    );
+    three
+        .run("cluster elect --unclean --topic t --accept-data-loss", "")
+        .ok();
+    wait_for_isr(&three, &topic, 2);
+    assert_eq!(three.run("consume t --from 0 --exit", "").ok(), "a\n");
+}

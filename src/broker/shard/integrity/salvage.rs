@@ -123,6 +123,16 @@ impl Salvages {
         matches!(self.phase(id, epoch), Phase::Fetching(_))
     }
 
+    /// Where the synced, committed records end that the quarantine has after the batch which the log lacks.
+    pub(crate) fn synced_end(&self, id: PartitionId, epoch: LeaderEpoch) -> Offset {
+        let salvage = self
+            .partitions
+            .get(&id)
+            .filter(|_| self.is_fetching(id, epoch));
+        let tails = salvage.into_iter().flat_map(|it| &it.tails);
+        tails.map(|it| it.synced_end).max().unwrap_or(Offset(0))
+    }
+
     fn enter(&mut self, partition: &Partition, phase: Phase) {
         let Some(salvage) = self.partitions.get_mut(&partition.id) else {
             return;

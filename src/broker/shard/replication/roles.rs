@@ -298,6 +298,9 @@ impl Replicator<'_> {
             }
             None => (log.last_fetched_epoch(), log.log_end()),
         };
+        let quarantined_end = self.integrity.salvages.synced_end(id, epoch);
+        let synced_end =
+            before_loss.map_or(Offset(0), |it| it.high_watermark.min(it.recovery_point));
         let report = ReplicaLog {
             topic_id: id.topic,
             partition: id.index.0,
@@ -306,13 +309,14 @@ impl Replicator<'_> {
             log_end: log_end.0,
             committed_end: before_loss
                 .map_or(log.high_watermark(), |it| it.high_watermark)
+                .max(quarantined_end)
                 .0,
             has_lost_records: before_loss.is_some(),
             is_epoch_doubted: log.doubted_batch().is_some(),
             is_salvaging: self.integrity.salvages.is_under_way(id, epoch),
             has_later_records: self.integrity.salvages.is_fetching(id, epoch),
             is_empty: fallback_end.is_none() && log.log_start() == log.log_end(),
-            synced_end: before_loss.map_or(0, |it| it.high_watermark.min(it.recovery_point).0),
+            synced_end: synced_end.max(quarantined_end).0,
         };
         let (from, ask) = (
             Desk::Cluster.of(self.partitions.env().id),

@@ -1,7 +1,7 @@
 //! The quarantine: records that a broker removed from service without an explicit metadata record telling it to.
 //!
 //! An entry is a directory beside the partitions, named `<topic>-<partition>.<ms>-<reason>-stray`. Apache Kafka and
-//! earlier releases accept such a name and never serve it. The name is all the bookkeeping there is, so a log enters
+//! earlier releases accept such a name and never serve it. The name is all the bookkeeping it needs, so a log enters
 //! with one atomic rename, also on a full disk. A `-stray` directory with any other name is listed but never expires.
 //!
 //! Logs that a record has deleted wait under Kafka's `-delete` names, and the same sweep removes them. An entry

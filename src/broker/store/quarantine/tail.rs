@@ -8,12 +8,22 @@ use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::path::PathBuf;
 
+const SYNCED_END_SUFFIX: &str = ".synced";
+
+/// The name of an entry's empty file that says where the log's synced, committed records ended. The checkpoints are lowered
+/// with the log, so nothing else tells a later process that the partition must not go on without those records.
+pub(super) fn synced_end_name(end: Offset) -> String {
+    format!("{:020}{SYNCED_END_SUFFIX}", end.0)
+}
+
 /// An entry, and how far it has been read.
 #[derive(Clone, Debug)]
 pub(crate) struct QuarantinedTail {
     entry: PathBuf,
     segment: Offset,
     cursor: TailCursor,
+    /// See [`synced_end_name`]. It is 0 until the entry is read.
+    pub(crate) synced_end: Offset,
 }
 
 impl QuarantinedTail {
@@ -22,6 +32,7 @@ impl QuarantinedTail {
             entry,
             segment: Offset(0),
             cursor: TailCursor::default(),
+            synced_end: Offset(0),
         }
     }
 
@@ -38,6 +49,9 @@ impl QuarantinedTail {
         passes_gaps: bool,
     ) -> io::Result<Continuation> {
         let files = disk.list(&self.entry)?;
+        let mut names = files.iter().map(|file| &file.name);
+        let synced_end = names.find_map(|it| it.strip_suffix(SYNCED_END_SUFFIX)?.parse().ok());
+        self.synced_end = Offset(synced_end.unwrap_or(0));
         let segments = files
             .iter()
             .filter_map(|file| match log::parse_file_name(&file.name)? {

@@ -4,6 +4,7 @@
 //! first, like in the truncation itself. A full disk or an eviction does not stop the truncation, but any other
 //! failure does.
 
+use super::tail::synced_end_name;
 use super::{Reason, create_entry, length, reserve, warn};
 use crate::batch::{HEADER_BYTES, Header};
 use crate::io::{Disk, OpenMode};
@@ -44,7 +45,8 @@ pub(in crate::store) fn save_truncated(
             return Ok(());
         }
         loaded.log.has_quarantined = true;
-        let entry = save(disk, directory, &parts, reason, now)?;
+        let synced_end = loaded.log.damage.as_ref().and_then(|it| it.synced_end);
+        let entry = save(disk, directory, &parts, synced_end, reason, now)?;
         if reason == Reason::Damaged {
             loaded.log.damage.get_or_insert_default().quarantine_entry = Some(entry);
         }
@@ -106,12 +108,13 @@ fn save(
     disk: &dyn Disk,
     directory: &Path,
     parts: &[Removed],
+    synced_end: Option<Offset>,
     reason: Reason,
     now: Timestamp,
 ) -> Result<PathBuf> {
     require_room(disk, directory, 0)?;
     let entry = create_entry(directory, reason, now, |entry| disk.create_directory(entry))?;
-    let filled = fill(disk, directory, parts, &entry);
+    let filled = fill(disk, directory, parts, synced_end, &entry);
     let saved = filled.and(disk.sync_directory(&entry));
     let is_missing = |error: &Error| error.kind() == ErrorKind::NotFound;
     if saved.as_ref().is_err_and(is_missing) && disk.list(&entry).as_ref().is_err_and(is_missing) {
@@ -135,9 +138,18 @@ fn save(
     saved.map(|()| entry)
 }
 
-fn fill(disk: &dyn Disk, directory: &Path, parts: &[Removed], entry: &Path) -> Result<()> {
+fn fill(
+    disk: &dyn Disk,
+    directory: &Path,
+    parts: &[Removed],
+    synced_end: Option<Offset>,
+    entry: &Path,
+) -> Result<()> {
     if let Some(id) = files::read_if_there(disk, &directory.join(files::PARTITION_METADATA))? {
         files::replace(disk, &entry.join(files::PARTITION_METADATA), &id)?;
+    }
+    if let Some(end) = synced_end {
+        disk.open(&entry.join(synced_end_name(end)), OpenMode::Create)?;
     }
     files::sync_parent(disk, entry)?;
     for part in parts {
