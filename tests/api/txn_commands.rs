@@ -2,6 +2,7 @@
 
 use crate::broker::{Broker, Directory, Topic};
 use crate::command_line::{Ran, run_at};
+use crate::create_acls::AUTHORIZER;
 use crate::members::until;
 use crate::metrics::ask;
 use crate::three::Three;
@@ -168,4 +169,22 @@ fn a_transaction_is_not_taken_for_hanging_while_a_coordinator_is_offline() {
     three.start_broker(3);
     let states = || column(three.broker(1), "describe --topic orders", "state");
     until(states, |states| *states == json!(["Hanging"]));
+}
+
+#[test]
+fn a_transaction_is_not_taken_for_hanging_by_a_user_who_may_not_describe_it() {
+    let directory = Directory::new();
+    let settings = [&AUTHORIZER[..], &["transaction.state.log.num.partitions=1"]].concat();
+    let broker = Broker::start(&directory, &settings);
+    let topic = broker.topic("orders", 1);
+    assert_eq!(
+        Transactor::new(&broker, "billing").produce(12, &topic, 0),
+        ErrorCode::NONE
+    );
+    let acl = "acls add --allow billing --operation all --transactional-id *";
+    run_at(&broker, &Vec::from_iter(acl.split(' ')), b"").ok();
+    let states = || column(&broker, "describe --topic orders", "state");
+    until(states, |states| *states == json!(["Unknown"]));
+    let abort = "abort --topic orders --partition 0 --start-offset 0";
+    assert!(txns(&broker, abort).failed(1).contains("may be committed"));
 }

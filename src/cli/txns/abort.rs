@@ -101,9 +101,10 @@ fn abort_hanging(
     }
     if open.is_unknown {
         return Err(Failure::new(format!(
-            "the transaction at {subject} may be committed: a partition of __transaction_state has no leader"
+            "the transaction at {subject} may be committed: a partition of __transaction_state has no leader, or \
+             you may not describe all transactional ids"
         ))
-        .advise("start the brokers of that partition, and its coordinator ends the transaction"));
+        .advise("start the brokers of that partition, or ask as a user who may"));
     }
     let request = WriteTxnMarkersRequest {
         markers: vec![WritableTxnMarker {

@@ -2,12 +2,12 @@
 
 use super::coordinators;
 use super::retry;
-use crate::client::{Client, Partitions};
+use crate::client::{Client, Partitions, To};
 use crate::failure::Failure;
 use millstream::sorted::{SortedMap, SortedSet};
 use millstream::wire::{DescribedProducer, ErrorCode};
 use millstream_client::internal::TransactionFilter;
-use millstream_doctor::internal::OpenTransaction;
+use millstream_doctor::internal::{OpenTransaction, hides_transactions};
 
 /// The open transactions of a topic or of one of its partitions, by partition and start offset.
 pub(super) fn open_transactions(
@@ -29,7 +29,8 @@ pub(super) fn open_transactions(
     };
     let was_offline = is_coordinator_offline(client)?;
     let owners = coordinators::list(client, &filters)?;
-    let is_incomplete = was_offline || is_coordinator_offline(client)?;
+    let is_incomplete =
+        was_offline || is_coordinator_offline(client)? || hides_transactions(client, To::Any)?;
     // A transaction that has ended between the two requests would look hanging.
     let still_open = producers_in_transactions(client, topic, partition)?;
     let open = producers
