@@ -630,6 +630,10 @@ test("a broker that is down", async () => {
     await tab.open("topics/orders");
     assert.deepEqual(await places(), orders(ORDERS - 1, 50, -1));
   });
+  await kill(brokers[0].process);
+  await tab.open("cluster");
+  await equalSoon(() => page.locator(".page-header .badge.bad").allTextContents(), ["No active controller"]);
+  assert.doesNotMatch(await tab.figure("Offline"), /\d/);
   await kill(broker.process);
   await page.getByText("The figures below are out of date.").waitFor();
 });

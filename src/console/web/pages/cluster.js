@@ -77,8 +77,10 @@ function view(page, cluster, quorum, events) {
   const isDegraded = down > 0 || health.total > 0 || disks.some((disk) => !disk.online);
   const isDenied = quorum instanceof ApiError && quorum.status === 403;
   const isDraining = (/** @type {Broker} */ broker) => broker.decommissioning || (broker.maintenance && broker.leaders > broker.cannot_move.count);
-  const state = health.offline ? badge("bad", "Partitions offline")
-    : isDegraded || (quorum instanceof Error && !isDenied) ? badge("warn", "Degraded")
+  // Without a controller, a dead leader keeps its partitions, so the metadata does not show them as offline.
+  const lacksController = quorum instanceof Error && !isDenied;
+  const state = lacksController || health.offline ? badge("bad", lacksController ? "No active controller" : "Partitions offline")
+    : isDegraded ? badge("warn", "Degraded")
       : imbalances.length ? badge("warn", "Unbalanced")
         : brokers.some(isDraining) ? badge("info", "Draining a broker")
           : brokers.some((broker) => broker.maintenance) ? badge("info", "A broker is in maintenance")
@@ -94,7 +96,7 @@ function view(page, cluster, quorum, events) {
       { label: "Partitions", value: count(cluster.partitions) },
       { label: "Under-replicated", value: count(health.under_replicated), tone: health.under_replicated > 0 && "warn" },
       { label: "Below min ISR", value: count(health.below_min_isr), tone: health.below_min_isr > 0 && "bad" },
-      { label: "Offline", value: count(health.offline), tone: health.offline > 0 && "bad" },
+      { label: "Offline", value: lacksController ? UNKNOWN : count(health.offline), tone: (lacksController || health.offline > 0) && "bad" },
     ]),
     throughput ? throughputCharts(page, throughput, cluster.now_ms, events)
       : card("Throughput", null, empty("lock", "Not allowed", "Throughput, disks and the quorum need Describe on the cluster.")),
@@ -226,7 +228,7 @@ export function diskTable(label, disks, now, first) {
 /** @param {Quorum | Error} quorum */
 function quorumCard(quorum) {
   if (quorum instanceof Error) {
-    return card("Metadata quorum", null, h("div", { class: "padded" }, banner("warn", `No controller responds. ${messageOf(quorum)}`)));
+    return card("Metadata quorum", null, h("div", { class: "padded" }, banner("bad", `No controller responds. ${messageOf(quorum)}`)));
   }
   const voters = quorum.replicas.filter(({ role }) => role !== "observer").length;
   const since = (/** @type {number | null} */ ms) => (ms === null ? UNKNOWN : `${duration(Math.max(quorum.now_ms - ms, 0))} ago`);
