@@ -172,7 +172,7 @@ pub fn preview_reset(context: &Context, body: &[u8]) -> Result<Output> {
             Reset::Latest => end,
             Reset::Offset(offset) => parse_exact(offset)?,
             Reset::Shift(by) => {
-                let missing = || Failure::invalid(format!("{name}-{index} has no committed offset to shift."));
+                let missing = || Failure::invalid(format!("Partition {name}-{index} has no committed offset to shift."));
                 current.ok_or_else(missing)?.saturating_add(parse_exact(by)?)
             }
             Reset::Time(_) => match at_time.get(name, index).ok_or_else(unavailable)? {

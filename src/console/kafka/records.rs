@@ -1,7 +1,7 @@
 //! Fetches batches without a session or a group, and decodes their records.
 
 use super::scan::SCAN_BYTES_MAX;
-use super::topics::{PerPartition, Place};
+use super::topics::Place;
 use super::{Client, View};
 use crate::limits::{BROKER_TIMEOUT, DECODED_BYTES_MAX, DECODING_TIME};
 use bytes::Bytes;
@@ -20,8 +20,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What one look-up of timestamps may fetch and decompress for each leader.
-const TIMESTAMP_BYTES_MAX: usize = 8 << 20;
 const SCHEMAS_FETCH_BYTES_MAX: usize = 256 << 10;
 
 /// Fetches from the leader of these partitions. The result is empty if the viewer's quota is exceeded.
@@ -95,62 +93,7 @@ pub fn corrupt(fetched: &Fetched, header: &Header, cause: impl std::fmt::Display
     ))
 }
 
-/// The timestamp of the first record at or after `offset`, and the bytes that were decoded for it.
-fn timestamp(fetched: &Fetched, offset: i64) -> (Option<i64>, usize) {
-    let mut decoded = 0;
-    for batch in batches(fetched).map_while(Result::ok) {
-        decoded += batch.inflated_size();
-        let Some(contents) = &batch.contents else {
-            return (Some(batch.header.max_timestamp.0), decoded);
-        };
-        let mut records = batch::records(&contents.records).map_while(|record| record.ok());
-        let header = &contents.header;
-        if let Some(record) = records.find(|record| header.offset_of(record).0 >= offset) {
-            return (Some(header.time_of(&record).0), decoded);
-        }
-    }
-    (None, decoded)
-}
-
 impl View<'_> {
-    /// The timestamps of the records at these offsets. It needs Read on the topics, and omits what exceeds its budget.
-    pub fn timestamps(&self, places: &[(&str, i32, i64)]) -> PerPartition {
-        let led = places
-            .iter()
-            .filter_map(|it| Some((self.leader(it.0, it.1)?, *it)));
-        let found = self.query_each(&group_by(led), |admin, _, places| {
-            let (mut found, mut spent) = (Vec::new(), 0);
-            for &(topic, partition, offset) in places {
-                // The first batch is returned whatever the limit.
-                let wanted = Wanted {
-                    partition,
-                    offset,
-                    bytes_max: 1024,
-                };
-                let Some(fetched) = fetch(admin, topic, &[wanted], false)?.pop() else {
-                    break;
-                };
-                let (timestamp, decoded) = timestamp(&fetched, offset);
-                found.extend(
-                    timestamp
-                        .filter(|ms| *ms >= 0)
-                        .map(|ms| (topic, partition, ms)),
-                );
-                // A round trip costs about as much as 32 KiB.
-                spent += decoded.max(32 << 10);
-                if spent > TIMESTAMP_BYTES_MAX {
-                    break;
-                }
-            }
-            Ok(found)
-        });
-        let mut timestamps = PerPartition::default();
-        for (topic, partition, ms) in found.into_values().flatten() {
-            timestamps.insert(topic, partition, ms);
-        }
-        timestamps
-    }
-
     /// Those of these batches, by partition and offset, whose transaction was aborted. Only a `read_committed` fetch says
     /// so. It omits what exceeds its budget.
     pub fn aborted(&self, topic: &str, places: &BTreeSet<(i32, i64)>) -> BTreeSet<(i32, i64)> {
