@@ -85,6 +85,7 @@ pub use millstream_client::internal::SCHEMAS_TOPIC_NAME;
 pub use mirrors::{MIRRORS_FEATURE, MirrorRole, is_mirror_setting};
 pub use partition_change::elects_by_logs;
 pub use partition_change::{BrokerEvent, Election, PartitionChange, change_partitions};
+pub use placement::{Placed, place_replicas};
 pub use quotas::EntityFilter;
 pub use quotas::{
     CLIENT_ID, CONSUMER_BYTE_RATE, IP, PRODUCER_BYTE_RATE, QuotaChange, QuotaMatch, QuotaOwner,

@@ -41,7 +41,7 @@ impl Load {
 
 /// What the earlier topics of a request have added, which the image lacks.
 #[derive(Default)]
-pub(super) struct Placed {
+pub struct Placed {
     topics: usize,
     loads: SortedMap<NodeId, Load>,
     /// By preferred leader and follower.
@@ -67,7 +67,7 @@ impl Placed {
 ///
 /// # Errors
 /// INVALID_REPLICATION_FACTOR.
-pub(super) fn place_replicas(
+pub fn place_replicas(
     image: &Image,
     request: &Placed,
     partitions: usize,

@@ -4,7 +4,7 @@ use super::*;
 use crate::config::BrokerConfig;
 use crate::controller::balancer::{Balancer, Latencies, LoadRequest};
 use crate::controller::brokers::by_directory;
-use crate::metadata::{PartitionChange, ReplicaCopy, config_record, place_replicas};
+use crate::metadata::{PartitionChange, Placed, ReplicaCopy, config_record, place_replicas};
 use crate::types::PartitionId;
 use crate::wire::AssignReplicasToDirsRequest;
 use millstream_client::internal::BalancerStatus;
@@ -245,7 +245,8 @@ fn disabling_cancels_its_own_copies_and_not_an_operators() {
 fn decommissioned_broker_is_drained_to_another_target_when_the_first_dies() {
     let mut cluster = Balanced::new(5, &[]);
     cluster.set(DECOMMISSION, "1");
-    let placed = place_replicas(&cluster.world.image, 10, 4).expect("four brokers remain");
+    let placed = place_replicas(&cluster.world.image, &Placed::default(), 10, 4)
+        .expect("four brokers remain");
     assert!(placed.iter().flatten().all(|id| *id != NodeId(1)));
     cluster.run(10);
     cluster.world.lose(&[5]);

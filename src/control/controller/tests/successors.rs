@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::controller::leaders::LeaderMoves;
-use crate::metadata::place_replicas;
+use crate::metadata::{Placed, place_replicas};
 
 /// A broker for each letter, which is its rack; `-` is none.
 fn cluster(racks: &str) -> World {
@@ -20,7 +20,7 @@ impl World {
     /// Creates topics with three replicas where the controller places them.
     fn place(&mut self, topics: usize, partitions: usize) {
         for topic in 0..topics {
-            let placed = place_replicas(&self.image, partitions, 3).unwrap();
+            let placed = place_replicas(&self.image, &Placed::default(), partitions, 3).unwrap();
             let ids = |replicas: &Vec<NodeId>| Vec::from_iter(replicas.iter().map(|id| id.0));
             let placed: Vec<Vec<i32>> = placed.iter().map(ids).collect();
             let placed: Vec<&[i32]> = placed.iter().map(Vec::as_slice).collect();
