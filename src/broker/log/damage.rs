@@ -14,6 +14,8 @@ pub(crate) struct Damage {
     pub(crate) quarantine_entry: Option<PathBuf>,
     /// Where the synced, committed records ended by the checkpoints, if recovery has truncated some of them.
     pub(crate) synced_end: Option<Offset>,
+    /// A truncation has met damage before its offset, so the log ends earlier than was asked for.
+    pub(crate) is_cut_short: bool,
     /// The offsets of lost segments.
     pub(crate) gaps: Vec<super::Corruption>,
     /// The same for a sole replica, which has nowhere to copy them from.

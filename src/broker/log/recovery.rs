@@ -250,6 +250,14 @@ pub(crate) fn load_in_tier(
     if loading.files.cut.is_none() && loaded.cut.is_some() && loaded.log.log_end() < synced_end {
         loaded.log.damage.get_or_insert_default().synced_end = Some(synced_end);
     }
+    if loading.files.cut.is_some()
+        && loaded
+            .found
+            .iter()
+            .any(|it| matches!(it, Found::Cut { .. }))
+    {
+        loaded.log.damage.get_or_insert_default().is_cut_short = true;
+    }
     if let Some(high_watermark) = high_watermark {
         loading.restore_undecided(&mut loaded.log, high_watermark)?;
     }

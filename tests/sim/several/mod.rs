@@ -179,6 +179,14 @@ pub fn run_seed(seed: u64, detail: Detail) -> Result<(), Box<Failure>> {
     run(&Plan::draw(seed), None, detail).map(drop)
 }
 
+/// In this seed, a follower's truncation meets a flipped base offset among its committed records.
+#[test]
+fn a_follower_that_loses_committed_records_in_a_truncation_leaves_the_isr() {
+    let run = |detail| run(&Plan::draw(1277), None, detail).map(drop);
+    let failures = collect_failures(1, 1, |_| run(Detail::Count), drop);
+    report(&failures, |_| run(Detail::Text));
+}
+
 /// `SIM_CLUSTERS=300`: so many seeds; `SIM_FIRST=1000`: from that one on; `SIM_STEP=23`: only those of its theme.
 /// `SIM_SEED=7`: only this one, aloud.
 #[test]

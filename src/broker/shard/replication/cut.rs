@@ -145,10 +145,11 @@ impl Replicator<'_> {
         }
         let log_dir = partition.log_dir;
         let loaded = self.partitions.env().unless_failed(&[log_dir], loaded);
-        let required_end = self.required_end(slot, cut);
+        let damage = loaded.as_ref().ok().and_then(|it| it.log.damage.as_ref());
+        let required_end = self.required_end(slot, cut, damage.is_some_and(|it| it.is_cut_short));
         let loaded = loaded.and_then(|opened| match required_end {
             Some(end) if opened.log.log_end() < end => {
-                Err(io::Error::other("its log is shorter than before the repair").into())
+                Err(io::Error::other("its log has lost records to damage").into())
             }
             _ => Ok(opened),
         });
@@ -189,15 +190,26 @@ impl Replicator<'_> {
         }
     }
 
-    /// The log end offset that an electable replica must keep when it is reopened without a truncation. Recovery truncates
-    /// at undetected corruption, and a leader with a shorter log would reuse committed offsets.
-    fn required_end(&mut self, slot: PartitionSlot, cut: Cut) -> Option<Offset> {
+    /// The log end offset that an electable replica must keep when it is reopened. Recovery truncates at undetected
+    /// corruption, and a leader with a shorter log would reuse committed offsets. A truncation may also end early at the
+    /// start of a batch, so it counts only if it `is_cut_short`.
+    fn required_end(
+        &mut self,
+        slot: PartitionSlot,
+        cut: Cut,
+        is_cut_short: bool,
+    ) -> Option<Offset> {
         let (partition, env) = self.partitions.slot_with_env(slot);
         let (id, end) = (partition.id, partition.store.log().log_end());
         let (_, assigned) = env.newest_image.partition(id.topic, id.index)?;
         let is_relied_on =
             assigned.replicas.len() > 1 && is_candidate(assigned, env.config.node_id);
-        (is_relied_on && matches!(cut, Cut::From(offset) if offset > end)).then_some(end)
+        match cut {
+            Cut::From(offset) if is_relied_on && (offset > end || is_cut_short) => {
+                Some(offset.min(end))
+            }
+            Cut::From(_) | Cut::All(_) => None,
+        }
     }
 
     /// Gives a partition the store of its reopened log, and ends the swap that the reopening has made.
