@@ -1,6 +1,7 @@
 //! DeleteRecords: the log begins further on, for everybody, also after a restart.
 
 use crate::broker::{self, Broker, Directory, Topic};
+use crate::changed_disks::wait_for_isr;
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request, versions};
 use crate::list_offsets;
 use crate::members::until;
@@ -304,15 +305,18 @@ fn of_a_partition_that_is_named_twice_the_last_offset_counts() {
 
 #[test]
 fn later_records_do_not_keep_an_emptied_segment_on_any_replica() {
-    let three = Three::start(&[]);
-    let (topic, mut client) = (three.topic_on("t", &[1, 2]), three.client(1));
+    let mut three = Three::start(&[]);
+    let (topic, mut client) = (three.topic_on("t", &[1, 2, 3]), three.client(1));
     client.append(&topic, 0, batch(&["deleted"]));
+    three.take(3).stop();
     assert_eq!(
         delete(&mut client, &topic, HIGH_WATERMARK),
         (ErrorCode::NONE, 1)
     );
     client.append(&topic, 0, batch(&["kept"]));
-    for id in [1, 2] {
+    three.start_broker(3);
+    wait_for_isr(&three, 1, &topic, 3);
+    for id in [1, 2, 3] {
         let directory = three.broker(id).partition(&topic, 0);
         assert!(
             directory.join("00000000000000000001.log").exists(),

@@ -690,6 +690,9 @@ impl Followers {
             }
             return;
         }
+        if self.fetcher(id).is_some_and(|it| it.is_all_deleted(id)) {
+            shard.follower().roll(context.now, id, context.out);
+        }
         shard.follower().append_fetched(context.now, id, records);
     }
 

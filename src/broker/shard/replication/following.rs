@@ -84,6 +84,17 @@ impl Follower<'_> {
         self.partitions.prefetch_appends(ids);
     }
 
+    /// Has the next records begin a segment, so that the earlier ones can leave the disk without them.
+    pub(crate) fn roll(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
+        let is_stopping = self.partitions.env().is_stopping();
+        if let Ok((_, partition)) = self.partitions.serving(id)
+            && !is_stopping
+            && partition.store.log().active_segment().size > 0
+        {
+            partition.store.roll_soon(now, &mut out.operations);
+        }
+    }
+
     /// Appends what was fetched from the leader of that epoch.
     pub(crate) fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
         let crc = self.partitions.crc;
