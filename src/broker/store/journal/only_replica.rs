@@ -6,7 +6,7 @@ use super::unplaced::{Unplaced, adopt_all, read_entry};
 use crate::batch::{self, Header};
 use crate::io::Disk;
 use crate::job::{Job, jobs};
-use crate::log::PendingSkip;
+use crate::log::{self, FileKind, PendingSkip};
 use crate::sorted::SortedMap;
 use crate::store::{LoadFault, LoadOnlyCopy, LogToLoad, OpenedLog, Remembered, Store, files};
 use crate::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, Timestamp};
@@ -73,18 +73,20 @@ fn open_beside(
             _ => {}
         }
     }
-    let open = |clean: bool| {
+    let open_from = |clean: bool, recovery_point: Offset| {
         let load = LogToLoad {
             directory: directory.clone(),
             config: load.config.clone(),
             remembered: Remembered {
                 clean,
+                recovery_point,
                 ..load.remembered
             },
             ..*load
         };
         LoadOnlyCopy { load, is_tiered }.run(disk)
     };
+    let open = |clean: bool| open_from(clean, load.remembered.recovery_point);
     let mut opened = open(load.remembered.clean)?;
     let used_end =
         |unplaced: &[Unplaced]| unplaced.iter().map(|it| it.end).fold(lost_end, Offset::max);
@@ -110,20 +112,24 @@ fn open_beside(
         opened.log.pending_skip = PendingSkip::AfterComparison;
         return Ok(opened);
     }
-    skip(
-        disk,
-        &opened,
-        &skipped,
-        markers(disk, unplaced, skipped.start),
-    )?;
+    let bytes = filling(&opened, &skipped, markers(disk, unplaced, skipped.start))?;
+    let (first, last) = (skipped.start, skipped.end.plus(-1));
+    let active = opened.log.active_segment();
+    if lost_end <= first {
+        files::write_all_at(disk, &opened.active, active.size, &bytes)?;
+        disk.sync(&opened.active)?;
+        warn!(directory = %directory.display(), "offsets {first} to {last} are skipped, because their records are unplaced");
+        return open(false);
+    }
+    // A lost segment had this name, so it takes the place of the filling when it is put back.
+    let path = directory.join(log::file_name(first, FileKind::Log));
+    files::replace(disk, &path, &bytes)?;
     warn!(
-        directory = %directory.display(),
-        "offsets {} to {} are skipped, because their records are lost or unplaced. If a \
-         segment was taken away, stop the broker and put it back before producers return",
-        skipped.start,
-        skipped.end.plus(-1)
+        "offsets {first} to {last} are skipped, because their records are lost. To restore them, stop the broker before \
+         producers return, remove {}, and put the lost files back",
+        path.display()
     );
-    open(false)
+    open_from(false, load.remembered.recovery_point.min(active.base))
 }
 
 /// The first marker of each producer in the entries, from that offset on. Without it, the producer's next transaction would
@@ -155,14 +161,13 @@ fn markers(disk: &dyn Disk, unplaced: &[Unplaced], from: Offset) -> SortedMap<Of
     by_producer.into_values().collect()
 }
 
-/// Fills these offsets at a log's end with the markers, and with batches without records, as compaction leaves them. Unlike at
-/// a gap, consumers reach the log end offset.
-fn skip(
-    disk: &dyn Disk,
+/// What fills these offsets at a log's end: the markers, and batches without records, as compaction leaves them. Unlike at a
+/// gap, consumers reach the log end offset.
+fn filling(
     opened: &OpenedLog,
     offsets: &Range<Offset>,
     markers: SortedMap<Offset, Vec<u8>>,
-) -> Result<()> {
+) -> Result<Vec<u8>> {
     let active = opened.log.active_segment();
     if offsets.end > active.base.plus(i32::MAX.into()) {
         let why = format!(
@@ -189,8 +194,7 @@ fn skip(
         }
     }
     bytes.extend(empty_batch(next..offsets.end, leader_epoch));
-    files::write_all_at(disk, &opened.active, active.size, &bytes)?;
-    disk.sync(&opened.active)
+    Ok(bytes)
 }
 
 /// Nothing if there are no offsets.
