@@ -228,7 +228,7 @@ pub(super) fn near_retention(seen: &Observation) -> Vec<Finding> {
         let (kind, problem) = match (lost.len(), at_risk.len()) {
             (0, 0) => return None,
             (0, _) => (Kind::LagNearRetention, format!("Retention will soon delete records that group {id} has not read.")),
-            _ => (Kind::UnreadRecordsDeleted, format!("Retention has deleted records that group {id} had not read.")),
+            _ => (Kind::UnreadRecordsDeleted, format!("Retention or delete-records has deleted records that group {id} had not read.")),
         };
         let is_active = !group.members().is_empty();
         let fix = if is_active {
