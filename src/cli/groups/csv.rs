@@ -15,7 +15,7 @@ pub(super) enum Plan {
     OfSeveral(SortedMap<String, SortedMap<Part, Offset>>),
 }
 
-const DELIMITERS: [u8; 5] = *b",;\t| ";
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// Reads the plan for `groups`. Also returns a warning for each row with content that is skipped.
 ///
@@ -102,7 +102,9 @@ fn rows(text: &str) -> Result<Vec<Row<'_>>, String> {
         (numbers, fields().count())
     };
     let mut best = Vec::new();
-    for delimiter in DELIMITERS {
+    // Spaces separate the columns of rpk's files, and only pad those of others.
+    let space = (!text.contains([',', ';', '|'])).then_some(b' ');
+    for delimiter in DELIMITERS.into_iter().chain(space) {
         let rows = split(text, delimiter)?;
         if rows.is_empty() {
             return Ok(rows);
