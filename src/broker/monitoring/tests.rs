@@ -628,27 +628,29 @@ fn a_group_is_behind_by_records_and_by_time() {
 }
 
 #[test]
-fn what_lies_before_the_log_has_a_lag_and_no_time() {
+fn lag_begins_at_the_log_start_and_is_unknown_beyond_the_end() {
     let watched = Watched {
-        times: Arc::new(|_, _| panic!("there is nothing to look up")),
+        times: Arc::new(|_, places| {
+            assert!(matches!(places, [(_, Offset(2))]), "{places:?}");
+            Some(vec![Some(Waiting::Since(Timestamp(1_008_000)))])
+        }),
         ..watched_groups([1, 7])
     };
     let text = page(&console(watched), "/metrics");
     let of = |partition: &str| {
         format!("{{consumergroup=\"readers\",topic=\"orders\",partition=\"{partition}\"}}")
     };
-    assert!(has_line(
-        &text,
-        &format!("kafka_consumergroup_lag{} 4", of("0"))
-    ));
-    let seconds = "kafka_consumergroup_lag_seconds";
-    assert!(!text.contains(&format!("{seconds}{}", of("0"))), "{text}");
-    // Beyond the end, as behind a log that was deleted and made again, nothing is behind.
-    assert!(has_line(
-        &text,
-        &format!("kafka_consumergroup_lag{} 0", of("1"))
-    ));
-    assert!(has_line(&text, &format!("{seconds}{} 0", of("1"))));
+    for (name, value) in [
+        ("kafka_consumergroup_lag", 3),
+        ("kafka_consumergroup_lag_seconds", 2),
+    ] {
+        assert!(
+            has_line(&text, &format!("{name}{} {value}", of("0"))),
+            "{text}"
+        );
+        assert!(!text.contains(&format!("{name}{}", of("1"))), "{text}");
+    }
+    assert!(has_line(&text, "millstream_consumergroup_lag_unknown 1"));
 }
 
 /// Clients commit -1 to say that there is none.
