@@ -289,7 +289,7 @@ fn nothing_is_delivered_of_an_altered_replayed_or_reordered_record_or_after_it()
         |records| flip(records, 20),
         |[first, second, _]| vec![first.clone(), first, second],
         |[first, second, third]| vec![first, third, second],
-        |[first, second, third]| vec![first, second[..second.len() - 1].into(), third],
+        |[first, second, third]| vec![first, second[..second.len() - 8].into(), third],
     ];
     for (client, server) in PAIRS {
         for (attack, part) in attacks.iter().flat_map(|it| [(it, 1), (it, 1_000)]) {
