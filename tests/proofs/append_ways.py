@@ -27,9 +27,9 @@ APPENDS = 20
 LAZY_KERNEL = 7
 
 
-def count_inline_appends(broker: Broker, wire: Wire) -> int:
+def count_inline_appends(broker: Broker, wire: Wire, appends: int) -> int:
     with traced(broker.pid, "pwritev") as calls:
-        for _ in range(APPENDS):
+        for _ in range(appends):
             wire.produce(TOPIC, {0: BATCH})
     return sum(f"/{TOPIC}-0/" in arguments for _, arguments, _ in calls)
 
@@ -52,10 +52,10 @@ def check(disk: Disk) -> str:
         wire = Wire(broker.port)
         wire.create_topic(TOPIC, 1)
         if not suits_ring:
-            # Slow writes or many dirty pages send appends to the ring for a while.
-            wait(f"{disk.file_system} gets inline appends", lambda: count_inline_appends(broker, wire) > 0)
+            # Slow writes or many dirty pages send appends to the ring for a while, which must not fill the disk.
+            wait(f"{disk.file_system} gets inline appends", lambda: count_inline_appends(broker, wire, 1) > 0)
             return "inline"
-        if inline := count_inline_appends(broker, wire):
+        if inline := count_inline_appends(broker, wire, APPENDS):
             raise Failed(f"{inline} appends were inline, although {disk.file_system} takes them on the ring")
         answer_while_frozen(broker, wire, disk)
         return "on the ring"
