@@ -33,6 +33,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     // pure: bytes and decisions
     ("wire", &[]),
     ("batch", &[]),
+    ("lag", &["batch"]),
     ("log", &["batch"]),
     ("integrity", &["log", "batch"]),
     ("metadata", &["wire", "batch"]),
@@ -172,6 +173,7 @@ const PURE_ROOMS: &[&str] = &[
     "tiers",
     "wire",
     "batch",
+    "lag",
     "log",
     "integrity",
     "metadata",

@@ -103,7 +103,7 @@ impl Topics {
         report.problems.extend(self.deletion_failure.clone());
         report.notes.extend(self.losses.iter().map(|(part, lost)| {
             let (part, first, last) = (label(part), lost.start, lost.end - 1);
-            format!("the source has lost offsets {first} to {last} of {part}, which the copy keeps for now; `mirror alter -c retention.ms=TIME` keeps them for that long")
+            format!("the source has lost offsets {first} to {last} of {part}, which the copy keeps; `mirror alter -c retention.ms=TIME` keeps them across restarts too")
         }));
         self.report_undescribed(link, report);
         report.notes.extend(under_replicated(link));

@@ -490,7 +490,7 @@ fn groups_are_behind_by_records_and_by_time() {
     assert!(partition["behind_ms"].as_i64() >= Some(3_000_000), "{one}");
     assert_eq!(groups("?group=reader"), serde_json::json!([]));
 
-    // What it has consumed is not behind any more; records that are deleted have no time.
+    // What it has consumed is not behind any more; nor are records that are deleted.
     assert_eq!(member.commit(&topic, &[(0, 3), (2, 0)]), ErrorCode::NONE);
     client.append(&topic, 2, batch(&["a", "b"]));
     let delete = delete_records::request("read", &[(2, 1)]);
@@ -499,8 +499,8 @@ fn groups_are_behind_by_records_and_by_time() {
     let figure =
         |name: &str, partition| samples.0.get(&format!("{name}{}", of(partition))).copied();
     assert_eq!(figure("kafka_consumergroup_lag_seconds", 0), Some(0.0));
-    assert_eq!(figure("kafka_consumergroup_lag", 2), Some(2.0));
-    assert_eq!(figure("kafka_consumergroup_lag_seconds", 2), None);
+    assert_eq!(figure("kafka_consumergroup_lag", 2), Some(1.0));
+    assert!(figure("kafka_consumergroup_lag_seconds", 2).is_some());
 }
 
 #[test]

@@ -582,7 +582,7 @@ fn unescaped(json: &[u8]) -> Option<Vec<u8>> {
             break;
         };
         text.extend(&rest[..=quote]);
-        text.extend(string.bytes().chain([b'"']));
+        text.extend(string.bytes().chain(*b"\""));
         rest = &rest[quote + strings.byte_offset()..];
     }
     text.extend(rest);

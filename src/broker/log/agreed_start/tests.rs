@@ -94,8 +94,8 @@ fn readers_wait_for_a_stopped_replica_until_it_is_removed() {
     let offsets = Offset(10)..Offset(100);
     assert_eq!(start.awaited(), None);
     start.note_answer(TWO, NoSource::Lacks);
-    for now_us in [0, u64::MAX] {
-        start.review(now_us, &SOURCES);
+    for time_us in [0, u64::MAX] {
+        start.review(time_us, &SOURCES);
         assert!(start.holds_read(Offset(10)));
         assert!(!start.holds_read(Offset(100)));
         assert_eq!(start.held_for_readers(), Some(offsets.clone()));
