@@ -315,7 +315,7 @@ fn later_records_do_not_keep_an_emptied_segment_on_any_replica() {
     );
     client.append(&topic, 0, batch(&["kept"]));
     three.start_broker(3);
-    wait_for_isr(&three, 1, &topic, 3);
+    wait_for_isr(&three, &topic, 3);
     for id in [1, 2, 3] {
         let directory = three.broker(id).partition(&topic, 0);
         assert!(
