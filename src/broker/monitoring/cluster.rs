@@ -27,7 +27,7 @@ pub(crate) trait Cluster: Send + Sync {
         partitions: &[PartitionId],
     ) -> SortedMap<PartitionId, Range<Offset>>;
 
-    /// What waits for consumers at these offsets, fetched from the leaders in the given order.
+    /// The first unconsumed record at each offset, fetched from the leaders in the given order.
     fn timestamps(
         &self,
         image: &Arc<Image>,

@@ -28,7 +28,7 @@ impl Client {
         self.look_at_batches(topic, wanted, time_in)
     }
 
-    /// Like [`Client::times`], but what waits there for a consumer, which gets no transaction markers.
+    /// Like [`Client::times`], but for the first unconsumed record at each offset. Transaction markers do not count.
     pub fn waiting(
         &mut self,
         topic: &TopicState,

@@ -18,7 +18,7 @@ const LOG_TARGET: &str = "millstream::shard::data::readers::times";
 const READ_BYTES: u64 = 4096;
 
 impl Readers {
-    /// Answers what waits for a consumer at these places.
+    /// Answers with the first unconsumed record at each of these offsets.
     pub(crate) fn times(
         &mut self,
         partitions: &mut Partitions,
