@@ -1,7 +1,7 @@
 //! The lag of a consumer group in a partition. The metrics, the command line, `doctor` and the console all take it from here.
 
+use crate::batch::Header;
 use crate::batch::stream::RecordStream;
-use crate::batch::{Fault, Header};
 use crate::types::{Offset, Timestamp};
 use std::ops::Range;
 
@@ -28,8 +28,10 @@ impl Waiting {
             if !header.is_control() && !is_empty && header.last_offset() >= offset {
                 let time = match (time_by_header(&header, offset), whole) {
                     (Some(time), _) => Some(time),
-                    (None, Some(batch)) => time_by_records(&header, batch, offset)
-                        .unwrap_or(Some(header.max_timestamp)),
+                    (None, Some(batch)) => RecordStream::find(&header, batch, |at, _| at >= offset)
+                        .map_or(Some(header.max_timestamp), |found| {
+                            found.map(|(_, time)| time)
+                        }),
                     (None, None) => break,
                 };
                 if let Some(time) = time {
@@ -45,28 +47,13 @@ impl Waiting {
 
 /// The timestamp of the batch's first record from `offset` on, if no record has to be read for it.
 fn time_by_header(header: &Header, offset: Offset) -> Option<Timestamp> {
-    let is_whole = !header.is_legacy() && header.record_count > header.last_offset_delta;
-    if !is_whole || header.delete_horizon().is_some() {
+    if header.is_legacy() || header.is_thinned() || header.delete_horizon().is_some() {
         None
     } else if header.is_log_append_time() || header.base_timestamp == header.max_timestamp {
         Some(header.max_timestamp)
     } else {
         (offset <= header.base_offset).then_some(header.base_timestamp)
     }
-}
-
-fn time_by_records(
-    header: &Header,
-    batch: &[u8],
-    offset: Offset,
-) -> Result<Option<Timestamp>, Fault> {
-    let mut records = RecordStream::open(header, batch)?;
-    while let Some((at, time)) = records.next_record()? {
-        if at >= offset {
-            return Ok(Some(time));
-        }
-    }
-    Ok(None)
 }
 
 /// How far a group is behind in one partition, from the first record that it will get.

@@ -2,7 +2,7 @@
 //!
 //! Batches are equal if their headers are, and each has the CRC that its header names. Each side compacts by itself, so
 //! there a record may be missing on the other side, if its own side has a later record with the same key, or if it is a
-//! tombstone or was aborted.
+//! tombstone or was aborted. Each side also erases its deleted records by itself, which may be part of the first batch.
 
 use crate::Result;
 use crate::cluster::Batch;
@@ -36,6 +36,8 @@ pub(crate) enum Compaction {
 #[derive(Default)]
 pub(crate) struct Comparison {
     compaction: Compaction,
+    /// Records before this offset are not compared.
+    pub(crate) start: i64,
     /// For each side, the offset of the record of each key that the other side lacks and nothing has replaced yet.
     unexplained: [HashMap<u64, i64>; 2],
     /// Those among them of each producer's open transaction: the side, the key and the offset.
@@ -82,6 +84,9 @@ impl Comparison {
                 self.explain_by(source)?
             }
             _ if self.compaction != Compaction::No => self.compare_records(pair)?,
+            [Some(source), Some(copy)]
+                if (source.header.is_thinned() || copy.header.is_thinned())
+                    && self.digests(source)? == self.digests(copy)? => {}
             _ if source.is_some() && copy.is_some() => {
                 return Err(format!("the batches at offset {offset} differ"));
             }
@@ -191,7 +196,9 @@ impl Comparison {
         for record in records(&contents.records) {
             let record = record.map_err(|fault| corrupt(fault.to_string()))?;
             if !header.is_control() {
-                digests.push(digest(header, &record));
+                digests.extend(
+                    Some(digest(header, &record)).filter(|(offset, ..)| *offset >= self.start),
+                );
                 continue;
             }
             let ended = self

@@ -169,8 +169,7 @@ fn compare_history(link: &mut Link, part: &Part, offsets: Range<i64>) -> Result<
         else {
             break;
         };
-        let is_thinned =
-            |it: &Header| it.record_count <= it.last_offset_delta || it.delete_horizon().is_some();
+        let is_thinned = |it: &Header| it.is_thinned() || it.delete_horizon().is_some();
         let is_rewritten = (theirs.last_offset(), theirs.producer_id) == (*last, ours.producer_id)
             && (is_thinned(ours) || is_thinned(theirs));
         if theirs.base_offset <= *last && theirs != ours && !is_rewritten {

@@ -31,6 +31,7 @@ pub(crate) fn compare_range(
     advance: &dyn Fn(u64) -> Result<()>,
 ) -> Verdict {
     loop {
+        comparison.start = offsets.start;
         let mut readers =
             [&mut *source, &mut *local].map(|cluster| Reader::new(cluster, part, offsets.clone()));
         loop {

@@ -1,12 +1,10 @@
 //! DeleteRecords: the log begins further on, for everybody, also after a restart.
 
 use crate::broker::{self, Broker, Directory, Topic};
-use crate::changed_disks::wait_for_isr;
 use crate::client::{Client, FETCH, PRODUCE, fetch_request, fetched, produce_request, versions};
 use crate::list_offsets;
 use crate::members::until;
 use crate::records::{batch, large, values};
-use crate::three::Three;
 use millstream::wire::{
     ApiKey, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopic, ErrorCode, FetchResponse, ListOffsetsResponse,
@@ -301,27 +299,4 @@ fn of_a_partition_that_is_named_twice_the_last_offset_counts() {
     let told: Vec<_> = told.map(|it| (it.error_code, it.low_watermark)).collect();
     assert_eq!(told, [(ErrorCode::NONE, 1)]);
     assert_eq!(earliest(&mut client, &topic).0, 1);
-}
-
-#[test]
-fn later_records_do_not_keep_an_emptied_segment_on_any_replica() {
-    let mut three = Three::start(&[]);
-    let (topic, mut client) = (three.topic_on("t", &[1, 2, 3]), three.client(1));
-    client.append(&topic, 0, batch(&["deleted"]));
-    three.take(3).stop();
-    assert_eq!(
-        delete(&mut client, &topic, HIGH_WATERMARK),
-        (ErrorCode::NONE, 1)
-    );
-    client.append(&topic, 0, batch(&["kept"]));
-    three.start_broker(3);
-    wait_for_isr(&three, &topic, 3);
-    for id in [1, 2, 3] {
-        let directory = three.broker(id).partition(&topic, 0);
-        assert!(
-            directory.join("00000000000000000001.log").exists(),
-            "broker {id}"
-        );
-    }
-    assert_eq!(values(client.fetch(&topic, 0, 1).records), ["kept"]);
 }

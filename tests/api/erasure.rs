@@ -41,6 +41,8 @@ const SECRET: &str = "secret of ";
 enum Way {
     TopicDeletion,
     DeleteRecords,
+    /// Of a segment and a batch that have later records.
+    DeleteRecordsInBatch,
     RetentionByTime,
     RetentionBySize,
     Compaction,
@@ -96,9 +98,16 @@ fn at_leader<T>(three: &Three, topic: &Topic, mut call: impl FnMut(&mut Client) 
 
 /// Returns the record's offset.
 fn append(three: &Three, topic: &Topic, age_ms: i64, key: &str, value: Option<&str>) -> i64 {
+    append_all(three, topic, age_ms, &[(key, value)])
+}
+
+/// Appends one batch, and returns its base offset.
+fn append_all(three: &Three, topic: &Topic, age_ms: i64, records: &[(&str, Option<&str>)]) -> i64 {
     let mut batch = builder();
-    let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
-    batch.push(Timestamp(now_ms() - age_ms), key, value, &[]);
+    for (key, value) in records {
+        let (key, value) = (Some(key.as_bytes()), value.map(str::as_bytes));
+        batch.push(Timestamp(now_ms() - age_ms), key, value, &[]);
+    }
     let batch = batch.finish();
     at_leader(three, topic, |client| {
         let response = client.produce(topic, 0, batch.clone());
@@ -140,15 +149,25 @@ fn delete_secrets(three: &Three, case: &mut Case, away: i32) {
             append(three, topic, 2 * HOUR_MS, key, None);
         }
     }
-    // Only whole segments leave the disk, and this record's timestamp begins a new one.
-    let kept = append(three, topic, 0, "kept", Some("kept"));
+    let kept = if case.way == Way::DeleteRecordsInBatch {
+        let secret = format!("{SECRET}{name}!").repeat(3);
+        append_all(
+            three,
+            topic,
+            2 * HOUR_MS,
+            &[("a", Some(&secret)), ("kept", Some("kept"))],
+        ) + 1
+    } else {
+        // This record's timestamp begins a new segment.
+        append(three, topic, 0, "kept", Some("kept"))
+    };
     match case.way {
         Way::TopicDeletion => {
             three.delete_topic(name);
             case.topic = three.topic_on(name, &[1]);
             append(three, &case.topic, 0, "kept", Some("kept"));
         }
-        Way::DeleteRecords => at_leader(three, topic, |client| {
+        Way::DeleteRecords | Way::DeleteRecordsInBatch => at_leader(three, topic, |client| {
             (delete(client, topic, kept).0 == ErrorCode::NONE).then_some(())
         }),
         Way::RetentionByTime => configure("retention.ms", &HOUR_MS.to_string()),
@@ -215,6 +234,7 @@ fn run(seed: u64, is_killed: bool) {
     let ways = [
         Way::TopicDeletion,
         Way::DeleteRecords,
+        Way::DeleteRecordsInBatch,
         Way::RetentionByTime,
         Way::RetentionBySize,
         Way::Compaction,

@@ -76,6 +76,7 @@ mod disks;
 mod dynamic_settings;
 mod elect_leaders;
 mod end_txn;
+mod erased_segments;
 mod erasure;
 mod expire_delegation_token;
 mod extreme_settings;

@@ -690,9 +690,6 @@ impl Followers {
             }
             return;
         }
-        if self.fetcher(id).is_some_and(|it| it.is_all_deleted(id)) {
-            shard.follower().roll(context.now, id, context.out);
-        }
         shard.follower().append_fetched(context.now, id, records);
     }
 

@@ -45,7 +45,7 @@ impl Loaded {
     ) -> Result<(), LoadError> {
         let log = &mut self.log;
         let has_remote = log.log_start() < log.local_log_start();
-        let Some((last_remote, _)) = log.overruled_epochs.filter(|_| has_remote) else {
+        let Some(last_remote) = log.overruled_epoch.filter(|_| has_remote) else {
             return Ok(());
         };
         let Some(mut epochs) = checkpoint.and_then(Epochs::parse) else {

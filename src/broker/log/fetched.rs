@@ -108,7 +108,7 @@ impl Log {
         } = *batch;
         let size = header.size() as u32;
         let last_offset = header.last_offset();
-        if header.record_count <= header.last_offset_delta && !header.is_legacy() {
+        if header.is_thinned() {
             self.emptied_below = header.next_offset();
         }
         let ahead = &self.ahead;

@@ -169,8 +169,8 @@ pub struct Log {
     pub(super) doubted_batch: Option<std::ops::Range<Offset>>,
     /// A local batch for which the epoch checkpoint had a later epoch, and was believed, when the log was opened.
     pub(crate) disputed_batch: Option<Box<Header>>,
-    /// The checkpoint's epochs of the last remote-only record and the first local one, if a batch has overruled both.
-    pub(super) overruled_epochs: Option<(LeaderEpoch, LeaderEpoch)>,
+    /// The checkpoint's epoch of the last remote-only record, if a local batch has overruled it.
+    pub(super) overruled_epoch: Option<LeaderEpoch>,
     pub(crate) unconfirmed: Unconfirmed,
     /// The high watermark follows [`Log::replica_end`] by itself.
     is_sole_replica: bool,
@@ -332,7 +332,7 @@ impl Log {
             agreed_start: None,
             doubted_batch: None,
             disputed_batch: None,
-            overruled_epochs: None,
+            overruled_epoch: None,
             unconfirmed: Unconfirmed::default(),
             is_sole_replica: false,
         };

@@ -69,6 +69,7 @@ pub(crate) use checkpoint::{checksum_line, is_near_topic_id, salvage_partition_m
 pub(crate) use chunks::{
     ChunkBatches, ChunkMap, ChunkPlan, ChunkVerifier, last_stable_of_snapshot,
 };
+pub(crate) use compaction::erase;
 pub use compaction::{
     Cleaner, CompactionPlan, CompactionRules, CompactionSource, Fate, OffsetMap, Replacement,
     Rewriting, Stretch, TakeBatch, Unreadable, each_batch,

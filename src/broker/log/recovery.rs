@@ -422,8 +422,8 @@ impl Loading<'_> {
         log.doubted_batch = doubted.map(|batch| batch.base_offset..batch.next_offset());
         log.disputed_batch = self.disputed_batch.map(Box::new);
         let last_remote = log_start.plus(-1);
-        let claimed = stored.and_then(|it| it.epoch_of(last_remote).zip(it.epoch_of(log_start)));
-        log.overruled_epochs = claimed.filter(|it| Some(it.0) > log.epochs.epoch_of(last_remote));
+        let claimed = stored.and_then(|it| it.epoch_of(last_remote));
+        log.overruled_epoch = claimed.filter(|it| Some(*it) > log.epochs.epoch_of(last_remote));
         self.mark_transaction_starts(&mut log, &begun)?;
         log.unconfirmed = Unconfirmed::of(&log, &self.rebuilt, &self.found);
         let mut rebuilt = std::mem::take(&mut self.rebuilt);

@@ -159,7 +159,7 @@ impl Log {
     }
 
     /// The segments with records that are not deleted, each with the offset behind it.
-    fn retained(&self) -> impl Iterator<Item = (Segment, Offset)> + '_ {
+    pub(super) fn retained(&self) -> impl Iterator<Item = (Segment, Offset)> + '_ {
         let ends = self.segments().skip(1).map(|segment| segment.base);
         let all = self.segments().zip(ends.chain([self.log_end]));
         all.skip_while(|(_, next)| *next <= self.local_start && *next < self.log_end)

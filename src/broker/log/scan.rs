@@ -68,9 +68,7 @@ pub fn sift(log: &dyn Source, position: u64, length: u64, offset: Offset) -> io:
         let Some(header) = walk.header(at)? else {
             break;
         };
-        let may_be_spent = header.base_offset < offset
-            && header.record_count <= header.last_offset_delta
-            && !header.is_legacy();
+        let may_be_spent = header.base_offset < offset && header.is_thinned();
         let is_emptied = header.record_count <= 0
             || may_be_spent && {
                 let batch = walk.window(at, header.size())?;

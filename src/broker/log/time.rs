@@ -119,28 +119,13 @@ impl TimeLookup {
         // Kafka numbers the records of a batch one by one or by their deltas: they agree, but for
         // batches that compaction has thinned, where only the delta is right.
         let matches = |offset, timestamp| self.matches(timestamp) && offset >= self.log_start;
-        let Ok(record) = find_record(header, &batch, matches) else {
+        let Ok(record) = RecordStream::find(header, &batch, matches) else {
             let offset = header.base_offset.max(self.log_start);
             return Ok((header.last_offset() >= self.log_start)
                 .then(|| found(offset, header.max_timestamp)));
         };
         Ok(record.map(|(offset, timestamp)| found(offset, timestamp)))
     }
-}
-
-/// Decompresses a batch as far as the first record that matches.
-fn find_record(
-    header: &Header,
-    batch: &[u8],
-    matches: impl Fn(Offset, Timestamp) -> bool,
-) -> Result<Option<(Offset, Timestamp)>, Fault> {
-    let mut records = RecordStream::open(header, batch)?;
-    while let Some((offset, timestamp)) = records.next_record()? {
-        if matches(offset, timestamp) {
-            return Ok(Some((offset, timestamp)));
-        }
-    }
-    Ok(None)
 }
 
 /// The largest timestamp of the batch at `position`: its header's, unless that contradicts itself. Such batches
@@ -203,7 +188,7 @@ pub fn time_at(log: &dyn Source, position: u64, offset: Offset) -> io::Result<Op
         return Ok(Some(header.max_timestamp));
     }
     let batch = read_batch(log, position, &header)?;
-    let found = find_record(&header, &batch, |at, _| at >= offset);
+    let found = RecordStream::find(&header, &batch, |at, _| at >= offset);
     let found = found.ok().flatten().map(|(_, timestamp)| timestamp);
     Ok(Some(found.unwrap_or(header.max_timestamp)))
 }

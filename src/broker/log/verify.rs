@@ -516,10 +516,9 @@ impl Verifier {
         {
             self.entry += 1;
         }
-        let span = header.next_offset().0 - header.base_offset.0;
         self.expects_gaps |= header.is_legacy()
             || header.base_offset > next
-            || i64::from(header.record_count) < span
+            || header.is_thinned()
             || header.delete_horizon().is_some();
         self.cursor = self.cursor.after(header);
     }

@@ -554,6 +554,7 @@ impl Shard {
                     .cleaner
                     .compaction_ended(&mut self.partitions, now, slot, cleaned, out);
             }
+            store::Event::Erased => self.upkeep.cleaner.forget_store(&mut self.partitions, slot),
             store::Event::Durable { to } => return self.on_durable(now, slot, to, out),
         }
         self.settle(now, slot, out);

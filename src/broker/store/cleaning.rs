@@ -9,7 +9,7 @@ use super::compaction::{Compaction, CompactionFault, CompactionMeans, SegmentSwa
 use super::{Background, Event, Store, is_of_the_disk, jobs};
 use crate::io::{Disk, File};
 use crate::job::{Job, Operations, Pool};
-use crate::log::{CompactionRules, Replacement, TimeLookup};
+use crate::log::{CompactionPlan, CompactionRules, Replacement, TimeLookup};
 use crate::types::{Now, Offset};
 use bytes::Bytes;
 use std::io;
@@ -19,6 +19,8 @@ use std::path::Path;
 #[derive(Default)]
 pub(crate) struct Cleaning {
     state: State,
+    /// The last pass that has begun is an erasure.
+    is_erasure: bool,
     has_unreadable_batch: bool,
     /// The segment whose repair lets compaction go on.
     uncleanable_segment: Option<Offset>,
@@ -56,6 +58,8 @@ enum AfterStep {
     Pause,
     /// The log is compacted up to this offset, unless the pass ended early.
     End(Option<Offset>),
+    /// The records before this offset are erased, for which so many bytes were copied.
+    Erased(Offset, u64),
     Run(CleaningJob),
     DiskFailed(io::Error),
 }
@@ -95,16 +99,19 @@ impl Store {
 
     /// The share of dirty bytes, if a pass is due and none is under way.
     pub fn compaction_due(&self, rules: &CompactionRules, now: Now) -> Option<f64> {
+        self.may_rewrite()
+            .then(|| self.log.compaction_due(rules, now.wall))?
+    }
+
+    /// Whether a pass may begin.
+    pub(super) fn may_rewrite(&self) -> bool {
         // It would merge the segments on both sides, and drop tombstones of keys that are about to return.
         let has_gap = self.integrity().known_gaps().next().is_some();
         // A pass covers what is flushed, and a late seal would overwrite the indexes that it writes.
         let is_sealed = self.log.flushed() < self.durability.first_unsealed_end();
         // A repaired copy of a segment may be waiting for the log to be reopened.
         let is_changing = has_gap || self.integrity().has_pending_file_check();
-        if is_changing || !is_sealed || !self.cleaning.is_idle() || self.is_offline() {
-            return None;
-        }
-        self.log.compaction_due(rules, now.wall)
+        !is_changing && is_sealed && self.cleaning.is_idle() && !self.is_offline()
     }
 
     /// Begins a pass. Each step ends with [`Event::CompactionStepped`], the pass with
@@ -118,6 +125,23 @@ impl Store {
     ) {
         let mut plan = self.log.plan_compaction_on_shard(rules, now.wall);
         plan.clock_ahead_ms = clock_ahead_ms;
+        self.start_pass(plan, means, out);
+    }
+
+    /// Begins the pass of [`Store::erasure_due`]. It goes on like a compaction, but ends with [`Event::Erased`].
+    pub(crate) fn start_erasure(
+        &mut self,
+        plan: CompactionPlan,
+        means: &CompactionMeans,
+        now: Now,
+        out: &mut Operations,
+    ) {
+        self.erasure_begun(now);
+        self.start_pass(plan, means, out);
+    }
+
+    fn start_pass(&mut self, plan: CompactionPlan, means: &CompactionMeans, out: &mut Operations) {
+        self.cleaning.is_erasure = plan.erased_end.is_some();
         let pass = Compaction::new(self.directory.clone(), plan, means);
         let job = self.cleaning.step(Box::new(pass));
         self.submit_cleaning(job, out);
@@ -202,6 +226,10 @@ impl Store {
                 }
                 Some(Event::CompactionEnded { cleaned })
             }
+            AfterStep::Erased(end, copied_bytes) => {
+                self.erasure.ended(end, copied_bytes);
+                Some(Event::Erased)
+            }
             AfterStep::Run(job) => {
                 self.submit_cleaning(job, out);
                 None
@@ -233,6 +261,11 @@ impl Cleaning {
         !matches!(self.state, State::Idle | State::Barred)
     }
 
+    /// Whether the pass that is under way is an erasure.
+    pub(crate) fn is_erasing(&self) -> bool {
+        self.is_erasure && self.is_compacting()
+    }
+
     /// Whether compaction has stopped until the next start, or its last pass had to skip a batch.
     pub(crate) fn is_uncleanable(&self) -> bool {
         matches!(self.state, State::Barred) || self.has_unreadable_batch
@@ -245,7 +278,7 @@ impl Cleaning {
 
     /// Whether the files of a new segment have yet to take their names.
     #[inline]
-    pub(super) fn has_transit(&self) -> bool {
+    pub(crate) fn has_transit(&self) -> bool {
         self.transit.is_some()
     }
 
@@ -319,6 +352,11 @@ impl Cleaning {
         }
         match result {
             Err(fault) => self.failed(fault, directory),
+            Ok(Stepped::Done(_)) if let Some(end) = pass.erased_end() => {
+                let (from, to) = pass.bytes();
+                debug!(directory = %directory.display(), "erased the records before {end}: {to} of {from} bytes stay");
+                AfterStep::Erased(end, to)
+            }
             Ok(Stepped::Done(cleaned)) => {
                 let directory = directory.display();
                 let (from, to) = pass.bytes();

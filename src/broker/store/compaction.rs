@@ -1,7 +1,7 @@
 //! A pass of compaction over a partition's files: first the keys of the dirty segments are noted, then
 //! segments are written anew, several into one where they fit. It is a value that goes to and fro between
 //! the shard and the threads beside it: each step reads a bounded number of bytes, so that a pass can be
-//! slowed, and given up, at any moment.
+//! slowed, and given up, at any moment. An erasure notes no keys, and looks whether its segment has deleted records instead.
 //!
 //! What is written has names in `.cleaned` until it is whole and durable. Then the shard swaps the segments
 //! in memory and has [`swap_segments`] do it in the directory.
@@ -10,8 +10,8 @@ use super::files::{self, FileSource};
 use crate::batch::{self, Header};
 use crate::io::{Disk, File, OpenMode};
 use crate::log::{
-    self, Cleaner, CompactionPlan, FileKind, OffsetMap, Replacement, Rewriting, Stage, Stretch,
-    Unreadable, each_batch,
+    self, Cleaner, CompactionPlan, Fate, FileKind, OffsetMap, Replacement, Rewriting, Stage,
+    Stretch, Unreadable, each_batch, erase,
 };
 use crate::types::Offset;
 use std::fmt;
@@ -53,6 +53,8 @@ pub struct Compaction {
 enum Phase {
     /// The keys of the source `at` are noted, from this position on.
     Noting { at: usize, position: u64 },
+    /// An erasure looks for a record before `end`, from this position on.
+    Searching { end: Offset, position: u64 },
     /// Segments become one; those of `groups` come next, in this order.
     Cleaning {
         group: Range<usize>,
@@ -123,9 +125,12 @@ impl Compaction {
         Compaction {
             directory,
             cleaner: Cleaner::new(&plan, map),
-            phase: Phase::Noting {
-                at: plan.dirty().start,
-                position: 0,
+            phase: match plan.erased_end {
+                Some(end) => Phase::Searching { end, position: 0 },
+                None => Phase::Noting {
+                    at: plan.dirty().start,
+                    position: 0,
+                },
             },
             plan,
             buffer_bytes: means.buffer_bytes,
@@ -155,6 +160,11 @@ impl Compaction {
         self.bytes
     }
 
+    /// The offset before which it erases the records, if it is an erasure.
+    pub(super) fn erased_end(&self) -> Option<Offset> {
+        self.plan.erased_end
+    }
+
     /// The offset of the first batch that was kept because its records cannot be read, and why.
     pub(super) fn unreadable(&self) -> Option<&(Offset, batch::Fault)> {
         self.cleaner.unreadable()
@@ -167,6 +177,10 @@ impl Compaction {
                 self.phase = self.note(disk, at, position, bytes)?;
                 Ok(Stepped::More)
             }
+            Phase::Searching { end, position } => {
+                self.phase = self.search(disk, end, position, bytes)?;
+                Ok(Stepped::More)
+            }
             Phase::Between { mut groups } => {
                 let Some(group) = groups.pop() else {
                     return Ok(Stepped::Done(self.cleaner.end()));
@@ -175,11 +189,15 @@ impl Compaction {
                 let path = self.cleaned(sources[0].base, FileKind::Log);
                 let file = disk.open(&path, OpenMode::Create)?;
                 disk.truncate(&file, 0)?;
+                let into = match self.plan.erased_end {
+                    Some(_) => Rewriting::of_erasure(&self.plan),
+                    None => Rewriting::of_group(self.plan.config.clone(), sources),
+                };
                 self.phase = Phase::Cleaning {
                     at: group.start,
                     position: 0,
                     file,
-                    into: Box::new(Rewriting::of_group(self.plan.config.clone(), sources)),
+                    into: Box::new(into),
                     group,
                     groups,
                 };
@@ -252,6 +270,38 @@ impl Compaction {
         })
     }
 
+    /// Looks through a stretch of an erasure's segment. After a restart, that may have been rewritten already.
+    fn search(
+        &mut self,
+        disk: &dyn Disk,
+        end: Offset,
+        position: u64,
+        bytes: &mut u64,
+    ) -> Result<Phase, CompactionFault> {
+        let source = self.plan.sources[0];
+        let log = open_source(disk, &self.directory, &self.plan, &mut self.source, 0)?;
+        let (mut is_found, mut is_passed) = (false, false);
+        let mut take = |header: &Header, batch: &[u8]| {
+            is_found = erase(header, batch, end) != Fate::Kept;
+            is_passed = header.next_offset() >= end;
+            Ok(match is_found || is_passed {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            })
+        };
+        let behind = each_batch(&log, &self.stretch(0, position), &mut take);
+        let behind = behind.map_err(|why| fault(source.base, why))?;
+        *bytes += behind - position;
+        Ok(if is_found {
+            self.to_clean()
+        } else if is_passed || behind == source.size {
+            Phase::Between { groups: Vec::new() }
+        } else {
+            let position = behind;
+            Phase::Searching { end, position }
+        })
+    }
+
     /// Everything that fits is noted: what is up to there is written anew.
     fn to_clean(&self) -> Phase {
         let mut groups = self.plan.groups(self.cleaner.end());
@@ -275,9 +325,12 @@ impl Compaction {
         let mut fits = true;
         let log = open_source(disk, &self.directory, &self.plan, &mut self.source, at)?;
         let stretch = self.stretch(at, position);
-        let cleaner = &mut self.cleaner;
+        let (cleaner, erased_end) = (&mut self.cleaner, self.plan.erased_end);
         let mut take = |header: &Header, batch: &[u8]| -> Result<ControlFlow<()>, batch::Fault> {
-            fits = into.append(cleaner, header, batch, &mut stays)?;
+            fits = match erased_end {
+                Some(end) => into.put(header, batch, &erase(header, batch, end), &mut stays),
+                None => into.append(cleaner, header, batch, &mut stays)?,
+            };
             Ok(match fits {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
@@ -286,6 +339,13 @@ impl Compaction {
         let behind = each_batch(&log, &stretch, &mut take).map_err(|why| fault(base, why))?;
         if !fits {
             return Err(CompactionFault::TooLarge(base));
+        }
+        // Records are often deleted because the disk is nearly full, and the copy must not take the appends' last space.
+        if erased_end.is_some()
+            && !stays.is_empty()
+            && disk.space(&self.directory)?.usable / 2 < stretch.length - position
+        {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         files::write_all_at(disk, file, from, &stays)?;
         *bytes += behind - position + stays.len() as u64;

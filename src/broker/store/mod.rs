@@ -42,6 +42,7 @@ mod compaction;
 mod disk_errors;
 mod durability;
 pub(crate) mod epochs;
+mod erasure;
 mod excision;
 pub(crate) mod exhaustion;
 mod fetched;
@@ -178,6 +179,8 @@ pub enum Event {
         /// The offset up to which the log is compacted now, unless the pass ended early.
         cleaned: Option<Offset>,
     },
+    /// An erasure has come to its end.
+    Erased,
     /// The partition can take nothing more until the next start.
     Offline {
         /// What happened.
@@ -262,6 +265,7 @@ pub struct Store {
     /// Segments that are out of the log and whose files have their old names, the oldest first.
     removed: Vec<Offset>,
     cleaning: Cleaning,
+    erasure: erasure::Erasure,
     /// Counts swaps of segments.
     generation: u32,
     replica: replica::ReplicaState,
@@ -309,6 +313,7 @@ impl Store {
             health: Health::default(),
             removed: Vec::new(),
             cleaning: Cleaning::default(),
+            erasure: erasure::Erasure::default(),
             generation: 0,
             damage: DamagedRanges::default(),
             file_check: FileCheckState::default(),

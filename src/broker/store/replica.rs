@@ -216,8 +216,7 @@ pub(crate) fn skips_offsets(records: &Pieces, mut next: Offset) -> bool {
         let Some(header) = Header::find(&bytes) else {
             break;
         };
-        let is_thinned =
-            header.record_count <= header.last_offset_delta && header.last_offset() >= next;
+        let is_thinned = header.is_thinned() && header.last_offset() >= next;
         if !header.is_legacy() && (header.base_offset > next || is_thinned) {
             return true;
         }

@@ -11,7 +11,7 @@ impl Store {
     /// Takes out of the log what is past retention by these rules, and all segments before the log's start;
     /// [`Event::SegmentsDeleted`] says when their files have gone. Says whether the log's start has moved.
     ///
-    /// The active segment rolls when all of its records are deleted, so that its space comes back, and when a
+    /// The active segment rolls when it has deleted records, so that they can leave the disk, and when a
     /// log that has had no record for `idle_ms` has passed `segment.ms`.
     pub(crate) fn apply_retention(
         &mut self,
@@ -76,8 +76,13 @@ impl Store {
     fn roll_and_delete(&mut self, is_due: bool, now: Now, out: &mut Operations) {
         self.write_agreed_start(out);
         let is_all_deleted = self.log.local_log_start() == self.log.next_offset();
-        let is_due = is_due || is_all_deleted;
+        let has_deleted = self.log.local_log_start() > self.log.active_segment().base;
+        let is_due = is_due || has_deleted;
         let is_at_rest = matches!(self.lane, Lane::Idle) && self.log.staged() == 0;
+        if has_deleted && !is_at_rest {
+            // A busy log may never be at rest.
+            self.log.end_segment();
+        }
         let rolls = is_due && is_at_rest && self.log.active_segment().size > 0;
         // The lane is busy while staging ends.
         self.staging.delays_roll =
@@ -147,13 +152,6 @@ impl Store {
         match offset > self.log.log_start() {
             true => self.delete_before(offset, out),
             false => Ok(false),
-        }
-    }
-
-    /// Closes the active segment if all its records are deleted. Later records would otherwise keep them on the disk.
-    pub(crate) fn roll_if_deleted(&mut self, now: Now, out: &mut Operations) {
-        if self.log.log_start() >= self.log.log_end() && self.log.active_segment().size > 0 {
-            self.roll_soon(now, out);
         }
     }
 

@@ -279,6 +279,11 @@ impl Header {
             && self.record_count > 0
     }
 
+    /// Whether some of its offsets have no record, as after compaction. Messages of the old formats do not tell.
+    pub fn is_thinned(&self) -> bool {
+        self.record_count <= self.last_offset_delta && !self.is_legacy()
+    }
+
     /// Whether the batch is part of a transaction.
     pub fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL != 0

@@ -90,6 +90,24 @@ impl<'a> RecordStream<'a> {
         self.position
     }
 
+    /// The offset and the timestamp of a batch's first record that matches. The batch is decompressed only that far.
+    ///
+    /// # Errors
+    /// As [`RecordStream::next_record`].
+    pub fn find(
+        header: &Header,
+        batch: &[u8],
+        matches: impl Fn(Offset, Timestamp) -> bool,
+    ) -> Result<Option<(Offset, Timestamp)>, Fault> {
+        let mut records = RecordStream::open(header, batch)?;
+        while let Some((offset, timestamp)) = records.next_record()? {
+            if matches(offset, timestamp) {
+                return Ok(Some((offset, timestamp)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Moves to the next record, and returns its offset and timestamp. Call it no more after `None` or an error.
     ///
     /// # Errors

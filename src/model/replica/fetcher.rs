@@ -882,13 +882,6 @@ impl Fetcher {
         }
     }
 
-    /// Whether the last response says that all records of the partition's log are deleted, which the log does not know yet.
-    pub fn is_all_deleted(&self, id: PartitionId) -> bool {
-        self.partitions.get(&id).is_some_and(|it| {
-            it.leader.log_start >= it.position.end && it.leader.log_start > it.taken_start
-        })
-    }
-
     /// The offsets that the partition's log should have taken over from the leader by now.
     pub fn marks(&self, id: PartitionId) -> Option<Marks> {
         let followed = self.partitions.get(&id)?;

@@ -3,8 +3,9 @@
 use super::{Site, mirrored};
 use crate::create_acls::AUTHORIZER;
 use crate::delete_records::{delete, earliest};
+use crate::erased_segments::{PROMPTLY, stored};
 use crate::members::until;
-use crate::records::{large, values};
+use crate::records::{batch, large, values};
 use std::fs;
 
 impl Site {
@@ -28,6 +29,26 @@ fn copy_follows_the_log_start_while_it_runs_and_at_the_promotion() {
     copy.run("mirror promote site --wait 30s").ok();
     assert_eq!(copy.log_start(), 2);
     assert_eq!(values(copy.log("t", 0, 2)), ["c"]);
+}
+
+#[test]
+fn copy_erases_part_of_a_batch_too_and_equals_its_source_meanwhile() {
+    let (source, mut copy) = (Site::start(&PROMPTLY), Site::start(&[]));
+    let topic = source.broker().topic("t", 1);
+    source.client().append(&topic, 0, batch(&["a", "b", "c"]));
+    copy.mirror(&source, "--topics t");
+    copy.await_equal(&source, "t", 0);
+    delete(&mut source.client(), &topic, 2);
+    until(
+        || stored(source.broker(), &topic),
+        |offsets| offsets == &[2],
+    );
+    until(|| copy.log_start(), |start| *start == 2);
+    assert_eq!(stored(copy.broker(), &topic), [0, 1, 2]);
+    copy.run("mirror verify site").ok();
+    copy.settings.extend(PROMPTLY.map(String::from));
+    copy.restart();
+    until(|| stored(copy.broker(), &topic), |offsets| offsets == &[2]);
 }
 
 #[test]

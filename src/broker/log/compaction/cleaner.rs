@@ -308,7 +308,7 @@ impl Cleaner {
 }
 
 /// The records: as many as the header says, each at an offset of the batch, and nothing behind them.
-fn whole<'a>(
+pub(super) fn whole<'a>(
     contents: &'a Contents<'_>,
 ) -> impl Iterator<Item = Result<Record<'a>, Fault>> + use<'a> {
     let last = contents.header.last_offset_delta;

@@ -9,6 +9,7 @@
 //! cleaner       batch after batch: noted in the map, then kept, thinned, emptied or dropped
 //! rewriting     the segment that takes the place of those read, with its indexes
 //! swap          that it does, in the log's memory
+//! erasure       a pass that removes only the records before the log start offset, from any log
 //! ```
 //!
 //! A log is clean up to the offset in `cleaner-offset-checkpoint`, dirty from there to the first segment
@@ -32,6 +33,7 @@
 //! work, too.
 
 mod cleaner;
+mod erasure;
 mod offset_map;
 mod plan;
 mod reading;
@@ -40,6 +42,7 @@ mod swap;
 mod transactions;
 
 pub use cleaner::{Cleaner, Fate};
+pub(crate) use erasure::erase;
 pub use offset_map::OffsetMap;
 pub use plan::{CompactionPlan, CompactionRules, CompactionSource};
 pub use reading::{Stretch, TakeBatch, Unreadable, each_batch};

@@ -52,6 +52,8 @@ pub struct CompactionPlan {
     pub upper: Offset,
     /// The log's settings: the new segments are built by them.
     pub config: Arc<LogConfig>,
+    /// The pass is an erasure of the records before this offset, and compacts nothing.
+    pub(crate) erased_end: Option<Offset>,
     /// Aborted transactions that begin below.
     pub(super) aborted: Vec<Aborted>,
     /// What is known of each producer.
@@ -180,6 +182,7 @@ impl Log {
             first_dirty: parts.first_dirty,
             upper: parts.upper,
             config: self.config.clone(),
+            erased_end: None,
             aborted: aborted
                 .filter(|it| it.first < parts.upper)
                 .copied()

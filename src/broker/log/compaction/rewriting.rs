@@ -2,7 +2,7 @@
 //! an append builds them.
 
 use super::cleaner::{Cleaner, Fate};
-use super::plan::CompactionSource;
+use super::plan::{CompactionPlan, CompactionSource};
 use crate::batch::{Fault, Header};
 use crate::log::aborted::Aborted;
 use crate::log::index::Indexes;
@@ -68,6 +68,14 @@ impl Rewriting {
         }
     }
 
+    /// The replacement of an erasure's segment, which keeps its aborted transactions.
+    pub(crate) fn of_erasure(plan: &CompactionPlan) -> Rewriting {
+        Rewriting {
+            aborted: plan.aborted.clone(),
+            ..Rewriting::new(plan.config.clone(), &plan.sources[0])
+        }
+    }
+
     /// Cleans the group's next batch and appends what stays of it to `output`. `false` if the segment is too large.
     pub(crate) fn append(
         &mut self,
@@ -79,20 +87,30 @@ impl Rewriting {
         let bytes_max = batch.len().saturating_add(self.growth_max);
         let (fate, aborted) = cleaner.clean_within(header, batch, bytes_max)?;
         self.aborted.extend(aborted);
-        let (header, bytes) = match &fate {
-            Fate::Dropped => {
-                self.growth_max = bytes_max;
-                return Ok(true);
-            }
+        let before = output.len();
+        let fits = self.put(header, batch, &fate, output);
+        self.growth_max = bytes_max.saturating_sub(output.len() - before);
+        Ok(fits)
+    }
+
+    /// Appends what stays of a batch with that fate to `output`. `false` if the segment is too large.
+    pub(crate) fn put(
+        &mut self,
+        header: &Header,
+        batch: &[u8],
+        fate: &Fate,
+        output: &mut Vec<u8>,
+    ) -> bool {
+        let (header, bytes) = match fate {
+            Fate::Dropped => return true,
             Fate::Kept => (*header, batch),
             Fate::Rewritten(bytes) => (
                 Header::read(bytes).expect("a batch has a header"),
                 &bytes[..],
             ),
         };
-        self.growth_max = bytes_max.saturating_sub(bytes.len());
         output.extend_from_slice(bytes);
-        Ok(self.index(&header, bytes.len(), largest_time_in(&header, bytes)))
+        self.index(&header, bytes.len(), largest_time_in(&header, bytes))
     }
 
     /// Bytes so far: where the next batch goes.

@@ -123,15 +123,17 @@ impl Partition {
     #[inline]
     fn is_ready_for(&self, activity: Activity) -> bool {
         let store = &self.store;
-        let is_compactable = || self.config.cleanup_policy.compact && !store.is_offline();
         match activity {
             Activity::Repair => store.is_repairable(),
             Activity::Scrub => store.is_verifiable(),
-            Activity::Compaction => is_compactable() && !self.is_loading(),
-            Activity::CompactionStep => is_compactable(),
+            Activity::Compaction => !store.is_offline() && !self.is_loading(),
+            Activity::CompactionStep => {
+                !store.is_offline()
+                    && (self.config.cleanup_policy.compact || store.cleaning().is_erasing())
+            }
             // While the cleaner swaps segments, their files are not yet what the log says.
             Activity::DirectoryCopy => !store.cleaning().is_compacting(),
-            Activity::Tiering => !store.is_shut(),
+            Activity::Tiering => !store.is_shut() && !store.cleaning().has_transit(),
             // It must not move the log start past a truncation.
             Activity::Retention => match self.state.life() {
                 Life::Cutting(CutStep::Noting(cut)) => cut.at() >= store.log().high_watermark(),

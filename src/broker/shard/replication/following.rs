@@ -84,17 +84,6 @@ impl Follower<'_> {
         self.partitions.prefetch_appends(ids);
     }
 
-    /// Has the next records begin a segment, so that the earlier ones can leave the disk without them.
-    pub(crate) fn roll(&mut self, now: Now, id: PartitionId, out: &mut Outbox) {
-        let is_stopping = self.partitions.env().is_stopping();
-        if let Ok((_, partition)) = self.partitions.serving(id)
-            && !is_stopping
-            && partition.store.log().active_segment().size > 0
-        {
-            partition.store.roll_soon(now, &mut out.operations);
-        }
-    }
-
     /// Appends what was fetched from the leader of that epoch.
     pub(crate) fn append_fetched(&mut self, now: Now, id: PartitionId, records: Pieces) {
         let crc = self.partitions.crc;
@@ -163,7 +152,6 @@ impl Follower<'_> {
         if marks.log_start > store.agreed_start().offset()
             && store.delete_before(marks.log_start, &mut out.operations) == Ok(true)
         {
-            store.roll_if_deleted(now, &mut out.operations);
             checkpoint_log_start(self.partitions, slot, out);
         }
     }

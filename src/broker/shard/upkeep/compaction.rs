@@ -1,5 +1,5 @@
 //! Compaction: which log comes next, and how fast it goes. The rules are the log's, the files' work is the
-//! store's. The dirtiest log is first. Concurrent passes share the broker's [`CleanerResources`], for which shards queue.
+//! store's. Erasures come first, then the dirtiest log. Concurrent passes share the broker's [`CleanerResources`], for which shards queue.
 //! Their number follows the backlog, and one shard may run them all.
 //!
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
@@ -181,6 +181,13 @@ impl Cleaner {
         let dirty = partitions.listed().filter_map(|(slot, partition)| {
             if !partition.may_begin(Activity::Compaction)
                 || self.resources.is_stuck(partition.log_dir)
+            {
+                return None;
+            }
+            if partition.store.erasure_due(now).is_some() {
+                return Some((f64::INFINITY, partition.id, slot));
+            }
+            if !partition.config.cleanup_policy.compact
                 || !partition.cleanup_delays.allows_compaction(now.monotonic_us)
             {
                 return None;
@@ -240,6 +247,9 @@ impl Cleaner {
         let time = (now, partitions.env().clock.stamps_ahead_ms());
         let partition = partitions.slot(slot);
         partition.state.begin(Activity::Compaction);
+        if let Some(plan) = partition.store.erasure_due(now) {
+            return (partition.store).start_erasure(plan, &means, now, &mut out.operations);
+        }
         let rules = rules(partition, started_us, check_ms, now);
         let store = &mut partition.store;
         store.keep_tombstones(is_being_copied && !planted(Mutation::TombstoneMissed));

@@ -2,7 +2,7 @@
 //!
 //! The log start moves in memory at once. The response waits until it is durable here and the followers that are not
 //! fenced report it, which they do once it is durable there: any of them may lead next. Segments that lie wholly before
-//! the start go at the next check of `retention`.
+//! the start go at the next check of `retention`, which also schedules the erasure of the other deleted records.
 //!
 //! In a tiered topic it also waits a few seconds for its mark in the store. If the store fails, it is enough that this
 //! replica durably knows that the mark is due.
@@ -185,7 +185,6 @@ fn delete_before(
         .store
         .delete_before(offset, &mut out.operations)
         .map_err(|_| ErrorCode::OFFSET_OUT_OF_RANGE)?;
-    partition.store.roll_if_deleted(now, &mut out.operations);
     let (partition, env) = partitions.slot_with_env(slot);
     record_deletion(
         env,

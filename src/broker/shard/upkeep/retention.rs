@@ -57,7 +57,7 @@ pub(crate) struct Retention {
     again_us: u64,
     /// The slot with which that goes on.
     next_again: u32,
-    /// When the superseded limits of the partition in a slot end.
+    /// When the superseded limits of the partition in a slot end, or its erasure is due.
     delayed: SortedSet<(u64, PartitionSlot)>,
     pub(crate) full_disks: FullDisks,
     /// Segments whose files are to be unlinked, by when that is and a number.
@@ -214,10 +214,20 @@ impl Retention {
             false => (end, now.monotonic_us + RETENTION_TURN_PAUSE_US),
         };
         self.due_us = Some(due_us);
+        let clock = partitions.env().config.retention_clock;
         for slot in (first..end).map(PartitionSlot) {
             self.trim(partitions, confirmations, slot, now, out);
-            if let Some(partition) = partitions.get_mut(slot) {
-                partition.store.retry_epochs(&mut out.operations);
+            let Some(partition) = partitions.get_mut(slot) else {
+                continue;
+            };
+            partition.store.retry_epochs(&mut out.operations);
+            let rules = applied_retention_rules(partition, clock);
+            let due_us = now
+                .monotonic_us
+                .saturating_add(file_delete_delay_us(partition));
+            if (partition.store).schedule_erasure(rules.as_ref(), due_us, now) {
+                // All of the segment may be deleted by then.
+                self.delayed.insert((due_us, slot));
             }
         }
     }
@@ -327,8 +337,7 @@ impl Retention {
         let partition = partitions.slot(slot);
         out.send_control(partition.log_start());
         QuarantineEvent::Deleted(partition.id, partition.store.durably_deleted_end()).send(out);
-        let delay_ms = partition.config.file_delete_delay_ms.unsigned_abs();
-        let delay_us = delay_ms.saturating_mul(1000);
+        let delay_us = file_delete_delay_us(partition);
         let directory = partition.store.directory().to_owned();
         partitions.metrics_mut().segments_deleted(segments.len());
 
@@ -358,6 +367,11 @@ impl Retention {
             );
         }
     }
+}
+
+fn file_delete_delay_us(partition: &Partition) -> u64 {
+    let delay_ms = partition.config.file_delete_delay_ms.unsigned_abs();
+    delay_ms.saturating_mul(1000)
 }
 
 /// The rules by which a partition's segments are deleted now, while a shorter retention may still be waiting.
