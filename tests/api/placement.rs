@@ -1,5 +1,6 @@
 //! Which brokers lead the partitions that one request creates.
 
+use crate::broker::{Broker, Directory};
 use crate::members::until;
 use crate::three::Three;
 use millstream::wire::*;
@@ -74,6 +75,20 @@ fn created_grown_and_automatically_created_topics_are_spread() {
         |it| it.contains("created for client"),
     );
     assert!(!automatic.contains(by_command), "{automatic}");
+}
+
+#[test]
+fn mirrored_topics_are_spread() {
+    let (directory, mirrored) = (Directory::new(), names("mirrored"));
+    let source = Broker::start(&directory, &[]);
+    for name in &mirrored {
+        source.topic(name, 1);
+    }
+    let three = Three::start(&["auto.create.topics.enable=false"]);
+    let port = source.port();
+    let create = format!("mirror create site --source 127.0.0.1:{port} --topics mirrored-.*");
+    three.run(&create, "").ok();
+    await_even_leaders(&three, &mirrored, 0);
 }
 
 #[test]
