@@ -132,7 +132,7 @@ impl Series {
         Series::new(label, colour, stroke, points)
     }
 
-    fn values(&self) -> impl Iterator<Item = &(f64, f64)> {
+    pub(super) fn values(&self) -> impl Iterator<Item = &(f64, f64)> {
         self.points.iter().filter(|(_, y)| !y.is_nan())
     }
 }
@@ -186,6 +186,8 @@ pub(super) struct Layers<'a> {
     pub(super) whiskers: &'a [Whisker],
     pub(super) lanes: &'a [Lane],
     pub(super) cells: &'a [Cell],
+    /// Pairs of x and y that the axes include although nothing is drawn there, so that charts can share their axes.
+    pub(super) extent: &'a [(f64, f64)],
     /// Labelled values of the x axis, in ascending order.
     pub(super) markers: &'a [(f64, &'static str)],
     /// HTML for the legend.
@@ -298,7 +300,7 @@ impl Chart<'_> {
         }
         let right = width - RIGHT;
         let ((x_scale, x_label), (y_scale, y_label)) = (self.x, self.y);
-        let points = || self.series.iter().flat_map(Series::values);
+        let points = || (self.series.iter().flat_map(Series::values)).chain(layers.extent);
         let mut x_ticks = x_scale.ticks(
             points()
                 .map(|it| it.0)

@@ -8,9 +8,9 @@ use crate::causes::{Cohort, to_seconds};
 use crate::sample::Metric;
 use crate::units::{count, micros, percent, seconds, short};
 use hdrhistogram::Histogram;
-use millstream_formats::internal::ColdSort;
+use millstream_formats::internal::{ColdCollect, ColdSort};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Bins from one power of ten to the next. Each is 12 % wider than the one before.
 const BINS_PER_DECADE: f64 = 20.0;
@@ -91,7 +91,8 @@ pub(super) fn waiting(run: &Report) -> Series {
 /// The histogram and the heat map of a run's main latency.
 pub(super) fn cards(run: &Report) -> String {
     let title = |what| format!("{} latency {what}", shown_metric(run).name());
-    histogram(run, &title("histogram")) + &heat_map(run, &title("over time"))
+    histogram(run, &title("histogram"))
+        + &heat_maps(std::slice::from_ref(run), &|_| title("over time"))
 }
 
 /// The main one, unless no record has reached a consumer.
@@ -139,58 +140,91 @@ fn histogram(run: &Report, title: &str) -> String {
     })
 }
 
-/// Nothing for a report of a release that kept no bins.
-pub(super) fn heat_map(run: &Report, title: &str) -> String {
-    let metric = shown_metric(run);
-    let intervals = Vec::from_iter(run.intervals.iter().chain(&run.overtime));
-    let bins = |interval: &Interval| {
-        let latency = interval.latency_us.get(&metric).into_iter();
-        Vec::from_iter(latency.flat_map(|it| it.histogram.iter()))
-    };
-    let used = intervals.iter().flat_map(|it| bins(it)).map(|(bin, _)| bin);
-    let Some((lowest, highest)) = used.clone().min().zip(used.max()) else {
+/// One for each run, all with the same axes and colours. A report of a release that kept no bins has none.
+pub(super) fn heat_maps(runs: &[Report], title: &dyn Fn(&Report) -> String) -> String {
+    let used = runs.iter().flat_map(|run| {
+        let intervals = run.intervals.iter().chain(&run.overtime);
+        intervals
+            .flat_map(move |it| bins(run, it))
+            .map(|(bin, _)| bin)
+    });
+    let used = used.cold_collect::<BTreeSet<_>>();
+    let Some((lowest, highest)) = used.first().zip(used.last()) else {
         return String::new();
     };
     let height = (highest + 1 - lowest).div_ceil(ROWS_MAX);
-    let mut cells = Vec::new();
-    for column in intervals.chunks(intervals.len().div_ceil(COLUMNS_MAX)) {
+    let maps = runs
+        .iter()
+        .map(|run| (run, patches(run, height), waiting(run)));
+    let maps = Vec::from_iter(maps.filter(|(_, patches, _)| !patches.is_empty()));
+    let all = maps.iter().flat_map(|(_, patches, _)| patches);
+    let most = all.clone().map(|it| it.records).fold(2.0, f64::max);
+    let corners = all.flat_map(|it| [(it.x[0], it.y[0]), (it.x[1], it.y[1])]);
+    let ages = maps
+        .iter()
+        .flat_map(|(.., waiting)| waiting.values().copied());
+    let extent = Vec::from_iter(corners.chain(ages));
+    let swatches = String::from_iter(HEAT.map(|class| format!("<i class='{class}'></i>")));
+    let caption = format!(
+        "<span class='heat'>1 {swatches} {} samples</span>",
+        count(most)
+    );
+    let charts = maps.into_iter().map(|(run, patches, waiting)| {
+        let cells = patches.into_iter().map(|Patch { x, y, records }| Cell {
+            x,
+            y,
+            class: HEAT[((records.log(most) * HEAT.len() as f64) as usize).min(HEAT.len() - 1)],
+        });
+        let chart = Chart {
+            title: &title(run),
+            is_wide: false,
+            x: (Scale::Linear, seconds),
+            y: LATENCY,
+            bands: &html::bands(run),
+            series: vec![waiting],
+        };
+        chart.render_with(&Layers {
+            cells: &Vec::from_iter(cells),
+            extent: &extent,
+            caption: &caption,
+            ..Layers::default()
+        })
+    });
+    charts.collect()
+}
+
+/// The records that completed in a range of seconds, with a range of latencies.
+struct Patch {
+    x: [f64; 2],
+    y: [f64; 2],
+    records: f64,
+}
+
+/// Those that have records. Each is `height` bins high.
+fn patches(run: &Report, height: usize) -> Vec<Patch> {
+    let intervals = Vec::from_iter(run.intervals.iter().chain(&run.overtime));
+    let mut patches = Vec::new();
+    for column in intervals.chunks(intervals.len().div_ceil(COLUMNS_MAX).max(1)) {
         let mut rows = BTreeMap::new();
-        for (bin, records) in column.iter().flat_map(|it| bins(it)) {
+        for (bin, records) in column.iter().flat_map(|it| bins(run, it)) {
             *rows.entry(bin / height).or_insert(0.0) += records;
         }
         let start = column[0].end_seconds - column[0].seconds;
         let x = [start, column[column.len() - 1].end_seconds];
         let rows = rows.into_iter().filter(|(_, records)| *records > 0.0);
-        cells.extend(
-            rows.map(|(row, records)| (x, [row, row + 1].map(|it| edge(it * height)), records)),
-        );
+        patches.extend(rows.map(|(row, records)| Patch {
+            x,
+            y: [row, row + 1].map(|it| edge(it * height)),
+            records,
+        }));
     }
-    let most = cells
-        .iter()
-        .map(|(.., records)| *records)
-        .fold(2.0, f64::max);
-    let cells = cells.into_iter().map(|(x, y, records)| Cell {
-        x,
-        y,
-        class: HEAT[((records.log(most) * HEAT.len() as f64) as usize).min(HEAT.len() - 1)],
-    });
-    let swatches = String::from_iter(HEAT.map(|class| format!("<i class='{class}'></i>")));
-    let chart = Chart {
-        title,
-        is_wide: false,
-        x: (Scale::Linear, seconds),
-        y: LATENCY,
-        bands: &html::bands(run),
-        series: vec![waiting(run)],
-    };
-    chart.render_with(&Layers {
-        cells: &Vec::from_iter(cells),
-        caption: &format!(
-            "<span class='heat'>1 {swatches} {} samples</span>",
-            count(most)
-        ),
-        ..Layers::default()
-    })
+    patches
+}
+
+/// Those of a run's main latency in one of its intervals.
+fn bins<'a>(run: &Report, interval: &'a Interval) -> impl Iterator<Item = (usize, f64)> + use<'a> {
+    let latency = interval.latency_us.get(&shown_metric(run));
+    latency.into_iter().flat_map(|it| it.histogram.iter())
 }
 
 /// The histograms of several runs as outlines, each with its label. Their heights are shares, because their rates may differ.

@@ -47,10 +47,8 @@ pub(super) fn render(runs: &[Report]) -> String {
         _ => {
             let named = runs.iter().map(|run| (run.name.as_str(), run));
             let histograms = distribution::overlay(distribution::shown_metric(&runs[0]), named);
-            let heat_maps = runs.iter().map(|run| {
-                distribution::heat_map(run, &format!("Latency over time: {}", run.name))
-            });
-            grid(&(histograms + &String::from_iter(heat_maps)))
+            let title = |run: &Report| format!("Latency over time: {}", run.name);
+            grid(&(histograms + &distribution::heat_maps(runs, &title)))
                 + &notes
                 + &section(
                     "Results",

@@ -53,6 +53,27 @@ fn page_begins_with_the_verdict_the_histogram_and_the_heat_map() {
 }
 
 #[test]
+fn heat_maps_of_a_comparison_share_their_axes() {
+    let run = |name: &str, first_bin: u8, end_seconds: f64| {
+        let latency = with_bins(first_bin, vec![900, 0, 100]);
+        report(
+            json!({"name": name, "latency_us": latency, "intervals": [second(end_seconds, &latency)]}),
+        )
+    };
+    let page = html::render(&[run("quick", 58, 1.0), run("paused", 112, 4.0)]);
+    let [quick, paused] = ["quick", "paused"].map(|name| {
+        let (_, rest) = page
+            .split_once(&format!("aria-label='Latency over time: {name}'"))
+            .unwrap();
+        let texts = rest.split("</svg>").next().unwrap().split("</text>");
+        let labels = texts.filter_map(|it| Some(it.rsplit_once("<text")?.1));
+        Vec::from_iter(labels.filter(|it| it.contains("text-anchor")))
+    });
+    assert!(quick.iter().any(|it| it.ends_with(">1 s")), "{quick:?}");
+    assert_eq!(quick, paused);
+}
+
+#[test]
 fn comparison_lists_a_different_release() {
     let old =
         report(json!({"machine": {"broker_product": "Millstream", "broker_version": "0.1.4"}}));

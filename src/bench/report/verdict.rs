@@ -2,6 +2,7 @@
 
 use super::distribution::shown_metric;
 use super::percentile::{P50, P99};
+use super::tables::Figure;
 use super::{Limit, Report, causes, tables, warnings};
 use crate::disks::Doubt;
 use crate::growth::Queue;
@@ -53,10 +54,12 @@ pub(super) fn of_run(run: &Report) -> String {
     format!("{subject} {verb} {target} records/s{latency}{caveat}{cause}.")
 }
 
-/// Of single runs, whose noise is unknown.
+/// Of single runs, whose noise is unknown. It names the main figure in which they differ most.
 pub(super) fn of_comparison(runs: &[Report]) -> String {
     let (figures, names) = (tables::figures(runs), tables::main_figures(&runs[0]));
-    let Some(figure) = figures.iter().find(|it| names.first() == Some(&it.name)) else {
+    let main = figures.iter().filter(|it| names.contains(&it.name));
+    let widest = main.reduce(|best, it| if spread(it) > spread(best) { it } else { best });
+    let Some(figure) = widest else {
         return "These runs have no main figure in common.".into();
     };
     let values = runs.iter().zip(&figure.values).map(|(run, value)| {
@@ -68,6 +71,15 @@ pub(super) fn of_comparison(runs: &[Report]) -> String {
         figure.name,
         Vec::from_iter(values).join(" and ")
     )
+}
+
+/// The ratio of a figure's highest value to its lowest, or 0 if a run has too few samples for it.
+fn spread(figure: &Figure) -> f64 {
+    if figure.supported.contains(&false) {
+        return 0.0;
+    }
+    let values = figure.values.iter().flatten().copied();
+    values.clone().fold(0.0, f64::max) / values.fold(f64::INFINITY, f64::min).max(f64::MIN_POSITIVE)
 }
 
 fn of_search(run: &Report, subject: &str) -> String {
@@ -199,6 +211,22 @@ mod tests {
         assert!(
             unwatched.contains("kept up with 5,000") && unwatched.ends_with("were not watched.")
         );
+    }
+
+    #[test]
+    fn comparison_names_the_main_figure_that_differs_most() {
+        let headline = |count: u64, [p50, p99]: [u64; 2]| {
+            let mut latency = latency_json(count);
+            (latency["p50"], latency["p99"]) = (json!(p50), json!(p99));
+            let paused = json!({"name": "paused", "latency_us": {"produce": latency}});
+            of_comparison(&[report(json!({})), report(paused)])
+        };
+        assert_eq!(
+            headline(50_000, [700, 279_000]),
+            "The figure for produce p99 is 9 ms in run and 279 ms in paused, but single runs cannot tell a difference from noise."
+        );
+        assert!(headline(50_000, [200, 10_000]).contains("produce p50"));
+        assert!(headline(30, [700, 279_000]).contains("produce p50"));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use crate::disks::Doubt;
 use crate::report::noise::Difference;
 use crate::report::tables::{self, quantity};
 use crate::units::{percent, plural};
+use std::cmp::Ordering;
 
 /// `rounds` are those of the point that has most.
 pub(super) fn of(summary: &Summary, rounds: usize) -> String {
@@ -60,16 +61,13 @@ fn comparison(summary: &Summary, rounds: &str) -> String {
         return uncompared(&points[0], rounds);
     }
     let differing = Vec::from_iter(compared.iter().filter_map(|point| {
-        let mut figures = point.main_figures();
-        let (figure, _) = figures
-            .find(|(_, it)| matches!(it.difference, Difference::Higher | Difference::Lower))?;
+        let significant = point
+            .main_figures()
+            .filter(|(_, it)| matches!(it.difference, Difference::Higher | Difference::Lower));
+        let (figure, _) = significant.min_by(|a, b| largest_first(a.0, b.0))?;
         Some((*point, figure))
     }));
-    let size = |figure: &Statistic| figure.ratio.map_or(f64::INFINITY, |ratio| ratio.ln().abs());
-    let Some((point, figure)) = differing
-        .iter()
-        .max_by(|a, b| size(a.1).total_cmp(&size(b.1)))
-    else {
+    let Some((point, figure)) = differing.iter().min_by(|a, b| largest_first(a.1, b.1)) else {
         let figures = Vec::from_iter(compared.iter().flat_map(|it| it.main_figures()));
         let names =
             Vec::from_iter(compared[0].main_figures().map(|(it, _)| it.name.as_str())).join(" or ");
@@ -104,6 +102,12 @@ fn comparison(summary: &Summary, rounds: &str) -> String {
     }
 }
 
+/// By the factor between a figure and its baseline's, in either direction.
+fn largest_first(a: &Statistic, b: &Statistic) -> Ordering {
+    let size = |figure: &Statistic| figure.ratio.map_or(f64::INFINITY, |ratio| ratio.ln().abs());
+    size(b).total_cmp(&size(a))
+}
+
 fn uncompared(point: &Point, rounds: &str) -> String {
     let names = tables::main_figures(&point.runs[0]);
     match names
@@ -130,14 +134,20 @@ mod tests {
 
     /// Runs two clusters with these median latencies until the sweep ends, or for the given rounds.
     fn sweep(medians_us: [u64; 2], rounds: Option<usize>) -> Summary {
+        sweep_with_tails(medians_us, [1, 1], rounds)
+    }
+
+    /// Each cluster's higher percentiles are so many times its median.
+    fn sweep_with_tails(medians_us: [u64; 2], tails: [u64; 2], rounds: Option<usize>) -> Summary {
         let point =
             |name: &str, baseline| Point::new(name.into(), name.into(), String::new(), baseline);
         let (mut points, mut looks) = (vec![point("old", None), point("new", Some(0))], None);
         for round in 1..=rounds.unwrap_or(usize::MAX) {
             for (index, point) in points.iter_mut().enumerate() {
                 let us = medians_us[index] + 40 * ((round + index) % 4) as u64;
+                let tail = us * tails[index];
                 point.runs.push(report(json!({"latency_us": {"produce": {
-                    "count": 5000, "mean": 0.0, "p50": us, "p90": us, "p99": us, "p99_9": us, "p99_99": us, "max": us,
+                    "count": 5000, "mean": 0.0, "p50": us, "p90": tail, "p99": tail, "p99_9": tail, "p99_99": tail, "max": tail,
                 }}})));
             }
             if rounds.is_none()
@@ -159,6 +169,15 @@ mod tests {
         );
         // Both have one throughput.
         assert!(!summary.html().contains("Latency against throughput"));
+    }
+
+    #[test]
+    fn far_worse_tail_outweighs_a_slightly_better_median() {
+        let verdict = sweep_with_tails([1400, 1100], [1, 40], None).verdict;
+        assert!(
+            verdict.contains("produce p99 is higher in new than in old"),
+            "{verdict}"
+        );
     }
 
     #[test]
