@@ -8,7 +8,7 @@ use crate::workload::Plan;
 use crate::{Properties, Result, interrupt, progress, storage};
 use millstream_client::admin::{Admin, NewTopic, OffsetSpec, creation_steps};
 use millstream_client::clock::{nanoseconds, now_ns};
-use millstream_client::internal::{ConfigChange, ConfigProperty, To, resource};
+use millstream_client::internal::{ConfigChange, ConfigDetails, ConfigProperty, To, resource};
 use millstream_client::{Error, Metadata};
 use millstream_formats::types::{NodeId, TopicId};
 use millstream_formats::wire::ErrorCode;
@@ -47,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) history_brokers: BTreeMap<i32, String>,
     /// Those of the brokers that report their unwritten bytes.
     pub(crate) writeback_brokers: BTreeMap<i32, String>,
+    /// Whether all of the run's topics are known to have `flush.messages=1`.
+    pub(crate) syncs_every_record: bool,
     /// Whether any broker keeps events.
     pub(crate) has_events: bool,
     /// The brokers' products and versions, as facts of a report.
@@ -80,6 +82,7 @@ impl Cluster {
             io_backends: BTreeSet::new(),
             history_brokers: BTreeMap::new(),
             writeback_brokers: BTreeMap::new(),
+            syncs_every_record: false,
             has_events: false,
             releases: Properties::new(),
             local_log_dirs: Vec::new(),
@@ -163,6 +166,7 @@ impl Cluster {
             });
         }
         cluster.await_topics()?;
+        cluster.describe_topics();
         cluster.describe_brokers();
         cluster.describe_storage(&settings.broker_pid);
         Ok(cluster)
@@ -191,6 +195,17 @@ impl Cluster {
         let counts = Vec::from_iter(self.topics.iter().map(|topic| topic.start_offsets.len()));
         self.metadata = self.metadata_with(&self.topic_names(), &counts)?;
         Ok(())
+    }
+
+    fn describe_topics(&mut self) {
+        const FLUSH: &str = "flush.messages";
+        let (names, details) = (self.topic_names(), ConfigDetails::default());
+        let client = self.admin.client();
+        let described =
+            client.describe_configs(To::Any, resource::TOPIC, &names, Some(&[FLUSH]), details);
+        let properties = described.into_iter().flatten().flat_map(|(_, it)| it.value);
+        let synced = properties.filter(|it| &*it.name == FLUSH && it.value.as_deref() == Some("1"));
+        self.syncs_every_record = synced.count() == names.len();
     }
 
     fn describe_brokers(&mut self) {

@@ -49,6 +49,8 @@ const BACKLOG_BYTES_MIN: f64 = 4e6;
 pub(crate) struct Writeback {
     pub(crate) log_dirs: Vec<LogDirLoad>,
     pub(crate) unwatched_brokers: Vec<i32>,
+    /// The topics have `flush.messages=1`, so what their segments have not written is on the disks in a journal.
+    pub(crate) is_synced: bool,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -128,7 +130,9 @@ impl Writeback {
     /// Whether most of the load stayed in memory, without showing any disk's speed.
     pub(crate) fn was_hardly_used(&self) -> bool {
         let written = self.sum(|it| it.written_bytes_per_second);
-        self.tightest().is_none() && self.sum(|it| it.appended_bytes_per_second) > 2.0 * written
+        !self.is_synced
+            && self.tightest().is_none()
+            && self.sum(|it| it.appended_bytes_per_second) > 2.0 * written
     }
 }
 
@@ -168,6 +172,7 @@ pub(crate) struct DiskWatch {
     local: Vec<(LocalDisk, Vec<(i32, String)>)>,
     /// How long a disk may write nothing, in seconds.
     patience: f64,
+    is_synced: bool,
 }
 
 /// It is never locked during a request.
@@ -193,6 +198,7 @@ impl DiskWatch {
             reporting: Vec::new(),
             local: Vec::new(),
             patience: plan.client.timeout.as_secs_f64(),
+            is_synced: cluster.syncs_every_record,
         };
         for (node, address) in &cluster.writeback_brokers {
             let broker = Arc::new(Mutex::new(Broker {
@@ -327,6 +333,7 @@ impl DiskWatch {
         Writeback {
             log_dirs,
             unwatched_brokers: nodes.filter(|node| !watched.contains(node)).collect(),
+            is_synced: self.is_synced,
         }
     }
 }
@@ -407,10 +414,9 @@ mod tests {
                 kept_up: true,
                 ..LogDirLoad::default()
             }];
-            let unwatched_brokers = Vec::new();
             Writeback {
                 log_dirs,
-                unwatched_brokers,
+                ..Writeback::default()
             }
             .doubt()
         };
