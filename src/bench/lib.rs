@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! settings, workload   flags, OpenMessaging Benchmark files and client properties -> one Plan
+//! escapes              arbitrary bytes in a flag
 //! temporary, cluster   the broker and the topics of a run, and their removal
 //! host, storage        this machine's memory and disks, and which of them hold the brokers' data
 //! generator            threads that drive producers and consumers with epoll, by records or by whole requests
@@ -23,6 +24,7 @@ mod broker_settings;
 mod causes;
 mod cluster;
 mod disks;
+mod escapes;
 mod generator;
 mod growth;
 mod host;
@@ -79,6 +81,7 @@ type ReportApplied<'a> = &'a dyn Fn(&[String]);
 /// What the command line and `perf` need beyond the released API. It is unstable: any release may change it.
 #[doc(hidden)]
 pub mod internal {
+    pub use super::escapes::{separator, unescape};
     pub use super::generator::requests;
     pub use super::report::HistogramLog;
     pub use super::report::chart::{Axis, Chart, Scale, Series, svg_document};

@@ -70,7 +70,7 @@ impl Payloads {
             return Payloads::generated(settings);
         };
         let values = read_file(path, RECORD_BYTES_MAX as u64)
-            .and_then(|bytes| split(bytes, settings.payload_lines, environment))
+            .and_then(|bytes| split(bytes, settings, environment))
             .map_err(|error| format!("{}: {error}", path.display()))?;
         Payloads::of(values, settings)
     }
@@ -125,8 +125,10 @@ pub(crate) fn key(settings: &Settings, number: u64, random: &mut Random) -> Opti
     }
 }
 
-fn split(bytes: Vec<u8>, by_line: bool, environment: &Environment) -> Result<Vec<Vec<u8>>> {
-    let mut values = if by_line {
+fn split(bytes: Vec<u8>, settings: &Settings, environment: &Environment) -> Result<Vec<Vec<u8>>> {
+    let mut values = if let Some(delimiter) = &settings.payload_delimiter {
+        split_at(&bytes, delimiter)
+    } else if settings.payload_lines {
         (environment.decode_text)(bytes)?
             .split(['\r', '\n'])
             .map(Vec::from)
@@ -140,6 +142,17 @@ fn split(bytes: Vec<u8>, by_line: bool, environment: &Environment) -> Result<Vec
     } else {
         Ok(values)
     }
+}
+
+/// The delimiter must not be empty.
+fn split_at(mut bytes: &[u8], delimiter: &[u8]) -> Vec<Vec<u8>> {
+    let mut values = Vec::new();
+    while let Some(end) = (bytes.windows(delimiter.len())).position(|it| it == delimiter) {
+        values.push(bytes[..end].to_vec());
+        bytes = &bytes[end + delimiter.len()..];
+    }
+    values.push(bytes.to_vec());
+    values
 }
 
 fn generate(settings: &Settings) -> Result<Vec<Vec<u8>>> {

@@ -207,6 +207,10 @@ pub(crate) struct Settings {
     #[arg(long, help_heading = RECORDS)]
     pub(crate) payload_lines: bool,
 
+    /// Splits --payload-file into values at this text, which may have the escapes \t \n \r \0 \\ and \xNN.
+    #[arg(long, value_name = "TEXT", value_parser = delimiter, allow_hyphen_values = true, conflicts_with = "payload_lines", help_heading = RECORDS)]
+    pub(crate) payload_delimiter: Option<Box<[u8]>>,
+
     /// Where a record carries its due time and sequence number [default: header with --payload-file or values below
     /// 24 bytes, else value].
     #[arg(long, value_name = "WHERE", help_heading = RECORDS)]
@@ -417,6 +421,10 @@ impl Settings {
                 "--payload-lines requires --payload-file",
             ),
             (
+                self.payload_delimiter.is_some() && self.payload_file.is_none(),
+                "--payload-delimiter requires --payload-file",
+            ),
+            (
                 self.topic.is_none() && self.active_partitions > Some(self.partitions),
                 "--active-partitions exceeds --partitions",
             ),
@@ -532,6 +540,10 @@ fn size_range(text: &str) -> Result<RangeInclusive<usize>, String> {
         range if *range.end() > RECORD_BYTES_MAX => Err("must be at most 64MiB".into()),
         range => Ok(range),
     }
+}
+
+fn delimiter(text: &str) -> Result<Box<[u8]>, String> {
+    crate::escapes::separator(text).map(Box::from)
 }
 
 /// Parses `key=value`. The key is trimmed and must not be empty.

@@ -355,7 +355,9 @@ impl Merged<'_> {
             }
             self.set("payloadFile", "payload-file", &found.to_string_lossy())?;
             // OMB's payloads are opaque, and a header would make the records larger than OMB's.
-            if length >= Stamp::BYTES as u64 && !self.has_flag(&["payload-lines"]) {
+            if length >= Stamp::BYTES as u64
+                && !self.has_flag(&["payload-lines", "payload-delimiter"])
+            {
                 self.set("payloadFile", "stamp", "value")?;
             }
         }

@@ -58,6 +58,26 @@ class Payloads(unittest.TestCase):
                 self.assertEqual(set(values), set(LINES))
                 self.assertEqual(values[:len(LINES)], LINES)
 
+    def test_delimiter_separates_values_of_several_lines(self) -> None:
+        values = ['{\n  "id": 1\n}', "-- two\r\nlines\0", "last"]
+        (self.work / "documents").write_bytes("---\n".join([*values, ""]).encode())
+        self.cluster.millstream("topics", "create", "documents", "-p", "1")
+        self.bench(rf"{SHORT} -t documents --payload-file {self.work}/documents --payload-delimiter ---\n")
+        lines = self.cluster.millstream("consume", "documents", "--exit", "--json").splitlines()
+        self.assertEqual([json.loads(line)["value"] for line in lines[:6]], 2 * values)
+        self.assert_fails("--payload-delimiter ,", "requires --payload-file", 2)
+        self.assert_fails(f"--payload-file {self.work}/lines --payload-delimiter=", "at least one character", 2)
+
+    def test_synced_records_are_not_said_to_be_in_the_page_cache(self) -> None:
+        # Far less than the megabyte at which a segment's writeback begins.
+        load = "--warmup 0 -d 2s -r 50 -s 100"
+        self.cluster.millstream("topics", "create", "synced", "-c", "flush.messages=1")
+        for flags, is_synced in [("--topic-config flush.messages=1", True), ("-t synced", True), ("", False)]:
+            with self.subTest(flags):
+                run = self.bench(f"{load} {flags}")
+                self.assertEqual(run["writeback"]["is_synced"], is_synced)
+                self.assertFalse(is_synced and "page cache" in run["verdict"], run["verdict"])
+
     def test_topic_that_requires_schema_ids_is_measured_end_to_end(self) -> None:
         (self.work / "text.avsc").write_text('"string"')
         registered = self.cluster.millstream("schemas", "register", "typed-value", str(self.work / "text.avsc"))
