@@ -40,7 +40,9 @@ mod submission;
 mod tests;
 mod untrusted;
 
-pub use compatibility::{Dependency, Incompatibility, Meaning, ParsedSchema, SchemaType};
+pub use compatibility::{
+    Dependency, Incompatibility, Meaning, Omissions, ParsedSchema, SchemaType,
+};
 pub use decoder::{Decoded, Decoder, Doubt, Format, Outcome, Payload};
 pub use encoder::{Encoded, Encoder, Framing};
 pub use framing::{SchemaId, Side};

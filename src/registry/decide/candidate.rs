@@ -12,7 +12,7 @@ use crate::limits::{NAME_BYTES_MAX, REFERENCES_MAX};
 use crate::memory::Allowance;
 use crate::schema::{Content, Fingerprint, MeaningHash, Reference, Schema, in_default_context};
 use crate::state::{LATEST, Version};
-use millstream_schemas::{Dependency, Meaning, ParsedSchema, SchemaType};
+use millstream_schemas::{Dependency, Meaning, Omissions, ParsedSchema, SchemaType};
 use std::cell::{LazyCell, OnceCell};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -104,7 +104,8 @@ fn hash_meaning(meaning: Meaning) -> MeaningHash {
 }
 
 impl<'a> Context<'a> {
-    /// The version of a subject that equals the schema.
+    /// The version of a subject that equals the schema. Failing that, it is the one that Karapace would find, because a
+    /// producer that does not register schemas has no other. A registration adds a version with what Karapace has dropped.
     pub fn look_up(
         &self,
         subject: &str,
@@ -118,7 +119,11 @@ impl<'a> Context<'a> {
         let own = &candidate.content.contract;
         let contracts = [own, &self.inherit(subject, own, &config)];
         let is_eligible = |it: &Version| with_deleted || !it.is_deleted;
-        let found = self.find(&candidate, &contracts, versions, is_eligible)?;
+        let find = |omissions| self.find(&candidate, &contracts, omissions, versions, is_eligible);
+        let found = match find(Omissions::Harmless)? {
+            None if versions.iter().any(|it| it.is_from_karapace) => find(Omissions::All)?,
+            found => found,
+        };
         found.ok_or_else(Failure::no_schema)
     }
 
@@ -175,6 +180,7 @@ impl<'a> Context<'a> {
         &self,
         candidate: &Candidate<'_>,
         contracts: &[&Contract],
+        omissions: Omissions,
         versions: &'v [Version],
         is_eligible: impl Fn(&Version) -> bool,
     ) -> Result<Option<&'v Version>> {
@@ -185,7 +191,7 @@ impl<'a> Context<'a> {
                 };
                 let found = match by_meaning {
                     false => self.find_equal(candidate, versions, matches)?,
-                    true => self.find_equivalent(candidate, versions, matches)?,
+                    true => self.find_equivalent(candidate, omissions, versions, matches)?,
                 };
                 let Some(found) = found else { continue };
                 if found.content().contract == *contract {
@@ -209,6 +215,7 @@ impl<'a> Context<'a> {
     fn find_equivalent<'v>(
         &self,
         candidate: &Candidate<'_>,
+        omissions: Omissions,
         versions: &'v [Version],
         is_eligible: impl Fn(&Version) -> bool,
     ) -> Result<Option<&'v Version>> {
@@ -223,7 +230,10 @@ impl<'a> Context<'a> {
             fingerprint: wanted,
             ..
         } = candidate.parsed()?;
-        let in_karapace = LazyCell::new(|| schema.meaning_in_karapace().map(hash_meaning));
+        let in_karapace = LazyCell::new(|| {
+            let meanings = schema.meanings_in_karapace(omissions);
+            Vec::from_iter(meanings.into_iter().map(hash_meaning))
+        });
         for version in versions.iter().rev() {
             let content = version.content();
             let is_comparable = content.kind == *kind
@@ -249,7 +259,7 @@ impl<'a> Context<'a> {
             };
             let is_equivalent = stored.canonical == wanted.canonical
                 || means(wanted.meaning) && ignores_spelling()
-                || version.is_from_karapace && (*in_karapace).is_some_and(means);
+                || version.is_from_karapace && in_karapace.iter().copied().any(means);
             if is_equivalent && self.adds_only_built_in_files(&content.references, references)? {
                 return Ok(Some(version));
             }

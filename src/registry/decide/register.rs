@@ -10,6 +10,7 @@ use crate::limits::{SETTINGS_BYTES_MAX, VERSIONS_MAX};
 use crate::record::{self, Key};
 use crate::schema::{Content, Schema};
 use crate::state::{LATEST, Version};
+use millstream_schemas::Omissions;
 use std::slice;
 use std::sync::Arc;
 
@@ -63,7 +64,10 @@ impl Context<'_> {
                 && number.is_none_or(|number| number == it.number)
                 && request.id.is_none_or(|id| id == it.id)
         };
-        if let Some(existing) = self.find(&candidate, contracts, versions, is_eligible)? {
+        let omissions = Omissions::Harmless;
+        if let Some(existing) =
+            self.find(&candidate, contracts, omissions, versions, is_eligible)?
+        {
             return Ok(Plan::unchanged(existing.clone()));
         }
 

@@ -79,8 +79,6 @@ fn text_is_found_although_karapace_has_quoted_its_options() {
 #[test]
 fn changed_descriptor_gets_a_new_id_after_karapace() {
     for (old, new) in [
-        ("'itemIds'", "'items'"),
-        ("packed = false", "(confluent.field_meta).tags = 'PII'"),
         ("int32", "int64"),
         ("states = 1;", "states = 1; bool paid = 3;"),
     ] {
@@ -88,6 +86,66 @@ fn changed_descriptor_gets_a_new_id_after_karapace() {
         client.post("/subjects/s", &changed).fails(40403);
         assert_eq!(client.register("s", &changed), 8, "{new}");
         assert_found(&client, "", &descriptor(ORDER), 7);
+    }
+}
+
+#[test]
+fn descriptor_finds_its_version_without_the_options_that_karapace_dropped_until_it_is_registered() {
+    for (old, new) in [
+        ("'itemIds'", "'items'"),
+        ("packed = false", "(confluent.field_meta).tags = 'PII'"),
+    ] {
+        let (client, whole) = (after_karapace().1, descriptor(&ORDER.replace(old, new)));
+        assert_eq!(client.post("/subjects/s", &whole).ok()["id"], 7, "{new}");
+        assert_eq!(client.register("s", &whole), 8, "{new}");
+        assert_found(&client, "", &whole, 8);
+        assert_found(&client, "", &descriptor(ORDER), 7);
+    }
+}
+
+/// The descriptors are those of `protoc`. The texts are what Karapace makes of them since it keeps the options of messages.
+#[test]
+fn descriptor_finds_the_text_of_a_later_karapace() {
+    // It has a map, `[packed = false, json_name = 'items']`, `[deprecated = true]`, a service and an enum with aliases.
+    let proto3 = (
+        "CgdvLnByb3RvEgRzaG9wIt0BCgVPcmRlchIvCgZzdGF0ZXMYASADKAsyFy5zaG9wLk9yZGVyLlN0YXRlc0VudHJ5UgZzdGF0ZXMSGwoIaXRlbV9pZHMY\
+         AiADKAVCAhAAUgVpdGVtcxIbCgRub3RlGAMgASgJQgIYAUgAUgRub3RliAEBGkYKC1N0YXRlc0VudHJ5EhAKA2tleRgBIAEoCVIDa2V5EiEKBXZhbHVl\
+         GAIgASgOMgsuc2hvcC5TdGF0ZVIFdmFsdWU6AjgBGgcKAU46AhgAIgsKAkluEgUKAUEQADoCGAFCBwoFX25vdGUqKQoFU3RhdGUSBwoDTkVXEAASDQoF\
+         RlJFU0gQABoCCAEaAhABIgQIBRAFMikKBFNob3ASIQoFUGxhY2USCy5zaG9wLk9yZGVyGgsuc2hvcC5PcmRlckICSAJiBnByb3RvMw==",
+        "syntax = 'proto3'; package shop; option optimize_for = 2;
+         enum State { NEW = 0; FRESH = 0 [deprecated = true]; }
+         message Order {
+           option deprecated = true;
+           repeated .shop.Order.StatesEntry states = 1; repeated int32 item_ids = 2; optional string note = 3;
+           message StatesEntry { option map_entry = true; string key = 1; .shop.State value = 2; }
+           message N {}
+           enum In { A = 0; }
+         }",
+    );
+    // It has a default, a map and an extension field.
+    let proto2 = (
+        "CgdwLnByb3RvEgRzaG9wInYKBU9yZGVyEg8KAWEYASABKAU6ATVSAWESIAoBbRgEIAMoCzISLnNob3AuT3JkZXIuTUVudHJ5UgFtGjQKBk1FbnRyeRIQ\
+         CgNrZXkYASABKAVSA2tleRIUCgV2YWx1ZRgCIAEoBVIFdmFsdWU6AjgBKgQIChAVOhkKAWUSCy5zaG9wLk9yZGVyGAogASgFUgFl",
+        "package shop;
+         message Order {
+           int32 a = 1; repeated .shop.Order.MEntry m = 4;
+           message MEntry { option map_entry = true; int32 key = 1; int32 value = 2; }
+         }",
+    );
+    for (sent, stored) in [proto3, proto2] {
+        let (topic, client) = start();
+        store(
+            &topic,
+            "s",
+            1,
+            7,
+            json!({ "schema": stored, "schemaType": "PROTOBUF" }),
+        );
+        assert_eq!(
+            client.post("/subjects/s", &text(sent)).ok()["id"],
+            7,
+            "{stored}"
+        );
     }
 }
 

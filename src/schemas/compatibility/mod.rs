@@ -86,6 +86,15 @@ pub struct Meaning {
     pub order: String,
 }
 
+/// Which of the parts that Karapace drops from a Protobuf schema are left out of a comparison.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Omissions {
+    /// Those that do not change how records are read.
+    Harmless,
+    /// Also custom JSON names, defaults, extension fields and Confluent's options.
+    All,
+}
+
 /// A reason why one schema cannot read the data of another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Incompatibility {
@@ -214,11 +223,11 @@ impl ParsedSchema {
         }
     }
 
-    /// The meaning of the text that Karapace stores for a Protobuf schema.
-    pub fn meaning_in_karapace(&self) -> Option<Meaning> {
+    /// The meanings of the texts that the releases of Karapace store for a Protobuf schema.
+    pub fn meanings_in_karapace(&self, omissions: Omissions) -> Vec<Meaning> {
         match &self.model {
-            Model::Protobuf(schema) => Some(schema.meaning_in_karapace()),
-            Model::Avro(_) | Model::Json(_) => None,
+            Model::Protobuf(schema) => schema.meanings_in_karapace(omissions),
+            Model::Avro(_) | Model::Json(_) => Vec::new(),
         }
     }
 

@@ -7,7 +7,7 @@ use super::{
     Enum, Field, FieldType, File, Import, Label, Message, Protobuf, Scope, Setting, Syntax, Value,
     camel_case, normalize, text,
 };
-use crate::compatibility::Meaning;
+use crate::compatibility::{Meaning, Omissions};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 
@@ -27,28 +27,37 @@ impl Protobuf {
         self.meaning()
     }
 
-    /// Drops what Karapace drops, unless it changes how records are read.
-    pub fn meaning_in_karapace(&self) -> Meaning {
-        let mut file = self.file.clone();
-        walk(&mut file.scope, &mut |node| {
-            if let Node::Enum(it) = node {
-                it.reserved.clear();
+    /// One for each text that a release of Karapace would store.
+    pub fn meanings_in_karapace(&self, omissions: Omissions) -> Vec<Meaning> {
+        let reduced = |keeps_message_options: bool| {
+            let mut file = self.file.clone();
+            walk(&mut file.scope, &mut |node| {
+                if let Node::Enum(it) = node {
+                    it.reserved.clear();
+                }
+            });
+            if self.is_descriptor {
+                reduce_descriptor(&mut file, omissions, keeps_message_options);
             }
-        });
-        if self.is_descriptor {
-            reduce_descriptor(&mut file);
-        }
-        meaning(file.clone(), &Symbols::of(&file, &self.referenced))
+            meaning(file.clone(), &Symbols::of(&file, &self.referenced))
+        };
+        let mut meanings = vec![reduced(false)];
+        meanings.extend(self.is_descriptor.then(|| reduced(true)));
+        meanings
     }
 }
 
-/// Karapace keeps less of a descriptor than of a text.
-fn reduce_descriptor(file: &mut File) {
+/// Karapace keeps less of a descriptor than of a text. Only its later releases keep a message's `map_entry` and `deprecated`.
+fn reduce_descriptor(file: &mut File, omissions: Omissions, keeps_message_options: bool) {
     let is_proto3 = file.syntax == Some(Syntax::Proto3);
+    let is_strict = omissions == Omissions::Harmless;
+    let is_required = |option: &Setting| is_strict && is_significant(option);
+    let is_set = |option: &Setting, name: &str| option.name == [name] && option.is_word("true");
     file.services.clear();
     for (kind, _) in file.imports.iter_mut().filter(|it| it.0 == Import::Weak) {
         *kind = Import::Plain;
     }
+    file.options.retain(|it| is_strict || !is_significant(it));
     for option in (file.options.iter_mut()).filter(|it| it.name == ["optimize_for"]) {
         if let Some(index) = OPTIMIZE_MODES.iter().position(|it| option.is_word(it)) {
             option.value = Value::Word((index + 1).to_string());
@@ -56,23 +65,25 @@ fn reduce_descriptor(file: &mut File) {
     }
     walk(&mut file.scope, &mut |node| match node {
         Node::Scope(scope) => {
-            (scope.extends).retain(|it| !it.message.starts_with(".google.protobuf."));
+            (scope.extends).retain(|it| is_strict && !it.message.starts_with(".google.protobuf."));
         }
         Node::Message(message) => {
-            message.is_map_entry = false;
+            message.is_map_entry &= keeps_message_options;
             message.extensions.clear();
-            message.options.retain(is_significant);
+            message.options.retain(|it| {
+                is_required(it)
+                    || keeps_message_options
+                        && (is_set(it, "map_entry") || is_set(it, "deprecated"))
+            });
         }
         Node::Field(field) => {
             field.label = field.label.filter(|it| is_proto3 || *it != Label::Optional);
-            field.options.retain(is_significant);
+            field.options.retain(is_required);
         }
         Node::Enum(it) => {
-            it.options.retain(is_significant);
+            it.options.retain(is_required);
             for constant in &mut it.constants {
-                constant.options.retain(|it| {
-                    is_significant(it) || it.name == ["deprecated"] && it.is_word("true")
-                });
+                (constant.options).retain(|it| is_required(it) || is_set(it, "deprecated"));
             }
         }
         Node::Options(_) => {}

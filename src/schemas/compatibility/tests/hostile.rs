@@ -42,7 +42,8 @@ fn assert_reloads(kind: SchemaType, schema: &ParsedSchema) {
         stored.meaning().map(|it| it.content),
         schema.meaning().map(|it| it.content)
     );
-    schema.meaning_in_karapace();
+    schema.meanings_in_karapace(crate::Omissions::Harmless);
+    schema.meanings_in_karapace(crate::Omissions::All);
     schema.serialized();
 }
 
