@@ -113,6 +113,24 @@ fn classic_member_that_does_not_rejoin_is_an_event_of_the_running_rebalance() {
 }
 
 #[test]
+fn classic_member_that_dies_while_it_joins_has_fallen_silent_even_if_its_timeouts_are_equal() {
+    let mut bench = Bench::new();
+    let members = classic_group(&mut bench, &[&[0]]);
+    bench.events();
+    let mut join = classic_join(&members[0], &[]);
+    join.rebalance_timeout_ms = join.session_timeout_ms;
+    bench.join_now(join);
+    bench.pass_ms(10_000);
+    let events = bench.events();
+    let removal = events.last().unwrap();
+    assert_eq!(removal.cause, "session_timeout", "{events:?}");
+    assert!(
+        removal.text.contains("fell silent during a rebalance"),
+        "{events:?}"
+    );
+}
+
+#[test]
 fn unreadable_classic_assignment_has_no_count_and_a_large_one_is_counted_later() {
     let mut bench = Bench::new();
     let members = bench.stable_group(1);
