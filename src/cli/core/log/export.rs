@@ -26,12 +26,12 @@ pub(super) fn print(entries: &[Entry], out: &mut Out) -> Result<(), Failure> {
     let mut staged = Staged::default();
     // A replica that has moved away and back has left the same batches in two entries.
     let mut printed = BTreeSet::new();
+    let mut entries_by_partition = BTreeMap::<_, usize>::new();
     for entry in entries {
-        let has_sibling = entries
-            .iter()
-            .filter(|it| it.partition == entry.partition)
-            .count()
-            > 1;
+        *entries_by_partition.entry(entry.partition).or_default() += 1;
+    }
+    for entry in entries {
+        let has_sibling = entries_by_partition[&entry.partition] > 1;
         let segments = segments(entry)?;
         let mut markers = Markers::default();
         read(&mut staged, &segments, |batch| Ok(markers.note(batch)))?;
