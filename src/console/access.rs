@@ -61,6 +61,14 @@ struct Session {
     used_ns: u64,
 }
 
+impl Session {
+    fn is_live(&self, now_ns: u64) -> bool {
+        now_ns < self.used_ns + SESSION_IDLE_NS
+            && now_ns < self.started_ns + SESSION_NS
+            && !self.viewer.client.is_rejected()
+    }
+}
+
 impl Access {
     pub fn new(settings: Settings) -> Access {
         Access {
@@ -163,11 +171,7 @@ impl Access {
     fn live_sessions(&self) -> std::sync::MutexGuard<'_, HashMap<String, Session>> {
         let mut sessions = lock(&self.sessions);
         let now_ns = now_ns();
-        sessions.retain(|_, session| {
-            now_ns < session.used_ns + SESSION_IDLE_NS
-                && now_ns < session.started_ns + SESSION_NS
-                && !session.viewer.client.is_rejected()
-        });
+        sessions.retain(|_, session| session.is_live(now_ns));
         sessions
     }
 
@@ -280,6 +284,36 @@ impl Attempts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn session_ends_after_an_idle_hour_and_after_twelve_hours_of_use() {
+        const HOUR_NS: u64 = 3600 * SECOND_NS;
+        let config = Config {
+            client_id: CLIENT_ID.into(),
+            timeout: BROKER_TIMEOUT,
+            security: ClientSecurity {
+                tls: None,
+                sasl: None,
+            },
+        };
+        let client = Client::new(config, None, 1, String::new());
+        let viewer = Arc::new(Viewer::new(None, client, Arc::default()));
+        for (used_ns, end_ns) in [
+            (0, HOUR_NS),
+            (5 * HOUR_NS, 6 * HOUR_NS),
+            (12 * HOUR_NS - 1, 12 * HOUR_NS),
+        ] {
+            let session = Session {
+                viewer: viewer.clone(),
+                started_ns: 0,
+                used_ns,
+            };
+            assert!(
+                session.is_live(end_ns - 1) && !session.is_live(end_ns),
+                "{used_ns}"
+            );
+        }
+    }
 
     #[test]
     fn failed_logins_are_limited_per_address_and_window() {

@@ -153,6 +153,24 @@ test("a password admits other machines, and guesses are limited", async () => {
   await kill(broker.process);
 });
 
+test("a page whose session has ended asks for the login, and then continues", async () => {
+  const broker = await start({ "millstream.console.password": "open sesame" });
+  const tab = await newTab(broker);
+  const logIn = async () => {
+    await tab.page.locator("[name=password]").fill("open sesame");
+    const [response] = await Promise.all([tab.page.waitForResponse("**/api/login"), tab.page.keyboard.press("Enter")]);
+    await tab.page.getByText("hidden-value").waitFor();
+    return (await response.json()).token;
+  };
+  await tab.open("topics/secret-topic?from=live");
+  await broker.call("logout", {}, { "X-Millstream-Session": await logIn() });
+  await tab.page.locator("[name=password]").waitFor();
+  assert.doesNotMatch(await tab.text(), /hidden-value/);
+  await logIn();
+  assert.deepEqual(tab.problems, []);
+  await kill(broker.process);
+});
+
 test("the metrics password opens no records, and does not guard the probes", async () => {
   const broker = await start({ "millstream.metrics.password": "scraper" });
   const basic = { Authorization: `Basic ${btoa("metrics:scraper")}` };

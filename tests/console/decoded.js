@@ -1,11 +1,11 @@
-// The record page with schemas: from the registry's topic, pasted, uploaded, and unknown. The page of the broker's registry,
-// and the dialogs that register a schema and produce with one.
+// The record page with schemas: from the registry's topic, from an external registry, pasted, uploaded, and unknown. The page of
+// the broker's registry, and the dialogs that register a schema and produce with one.
 
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import path from "node:path";
 import { after, afterEach, before, test } from "node:test";
-import { Broker, cleanUp, eventually, newTab, work } from "./harness.js";
+import { Broker, cleanUp, eventually, freePort, kill, newTab, work } from "./harness.js";
 
 const MARKUP = "<b id=injected>";
 const ORDER = JSON.stringify({
@@ -118,6 +118,28 @@ test("the broker's own registry has a page with versions side by side", async ()
   assert.equal(await page.locator("#injected").count(), 0);
 });
 
+test("records are decoded with the schemas of an external registry", async () => {
+  const address = `127.0.0.1:${await freePort()}`;
+  const [other, broker] = await Promise.all([
+    { "millstream.schema.registry.listener": address }, { "millstream.console.schema.registry.url": `http://${address}` },
+  ].map(async (properties) => (await Broker.start(() => properties)).ready()));
+  const file = path.join(work, "external.avsc");
+  fs.writeFileSync(file, ORDER);
+  await other.cli(["schemas", "register", "orders-value", file]);
+  await broker.cli(`produce orders --schema-registry http://${address} --value-schema subject`, ORDERS[0]);
+  tab = await newTab(broker);
+  page = tab.page;
+  await tab.open("topics/orders");
+  await shows("Value", [ORDERS[0]]);
+
+  await kill(other.process);
+  await broker.cli("produce orders --whole", Buffer.from([0, 0, 0, 0, 8, 2]));
+  await tab.open("topics/orders?from=oldest");
+  await shows("Value", [ORDERS[0], "00 00 00 00 08 02"]);
+  assert.match(await tab.text(), /is unreachable/);
+  await kill(broker.process);
+});
+
 test("schemas are registered, and records are produced and copied with them", async () => {
   const broker = await (await Broker.start(() => ({ "millstream.schema.registry.listener": "127.0.0.1:0", "millstream.console.mode": "read-write" }))).ready();
   tab = await newTab(broker);
@@ -131,8 +153,11 @@ test("schemas are registered, and records are produced and copied with them", as
   await broker.cli("topics create orders -p 1");
   await tab.open("schemas");
   await press("Register schema");
-  await field("subject").fill("orders-value");
+  await field("subject").fill("orders-value ");
   await field("schema").fill(ORDER);
+  await press("Register");
+  await rejects("ends with a space");
+  await field("subject").fill("orders-value");
   await tab.shoot("register-schema");
   await press("Register");
   await page.getByRole("heading", { name: "orders-value" }).waitFor();
