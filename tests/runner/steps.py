@@ -297,6 +297,7 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("console/administration", DEFAULT, HEAVY, "chromium", "node tests/console/administration.js")
     yield suite("console/answers", DEFAULT, HEAVY, "chromium", "node tests/console/answers.js")
     yield suite("console/decoded", DEFAULT, HEAVY, "chromium", "node tests/console/decoded.js")
+    yield suite("console/details", DEFAULT, HEAVY, "chromium", "node tests/console/details.js")
     yield suite("schemas", CI, HEAVY, "schemas", "tests/schemas/run")
     yield suite("schemas/differential", CI, HEAVY, "schemas avro", "tests/schemas/differential")
     yield Step("schemas/compatibility", "tests/schemas/compatibility/run --count 500", CI,

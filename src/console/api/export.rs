@@ -24,6 +24,7 @@ const PIECE_BYTES: usize = 4 << 20;
 const PIECE_TIME: Duration = Duration::from_secs(1);
 
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+const OTHER_SEPARATORS: [char; 4] = [';', '\t', '\r', '\n'];
 /// With the byte order mark, Excel reads UTF-8.
 const CSV_HEAD: &str = "\u{feff}\"partition\",\"offset\",\"timestamp\",\"key\",\"key_encoding\",\"value\",\"value_encoding\",\"headers\"\n";
 
@@ -180,8 +181,8 @@ fn csv(records: &[Record]) -> String {
         .quote_style(csv::QuoteStyle::Always)
         .from_writer(Vec::new());
     for record in records {
-        let (key, key_encoding) = encode(record.key.as_ref());
-        let (value, value_encoding) = encode(record.value.as_ref());
+        let (key, key_encoding) = encode_cell(record.key.as_ref());
+        let (value, value_encoding) = encode_cell(record.value.as_ref());
         let time = jiff::Timestamp::from_millisecond(record.timestamp).ok();
         let time = time.filter(|_| record.timestamp >= 0);
         let row = [
@@ -199,6 +200,30 @@ fn csv(records: &[Record]) -> String {
     }
     let bytes = writer.into_inner().expect("memory takes every row");
     String::from_utf8(bytes).expect("every cell is text")
+}
+
+/// Text that hides a formula is encoded like other bytes, which loses nothing.
+fn encode_cell(field: Option<&Field>) -> (String, &'static str) {
+    match (encode(field), field) {
+        ((text, _), Some(field)) if hides_formula(&text) => {
+            (STANDARD.encode(&field.bytes), "base64")
+        }
+        (encoded, _) => encoded,
+    }
+}
+
+/// A spreadsheet that expects another separator ignores the quotes, so it also begins a cell after each such separator and line
+/// break. Ordinary text has the other signs there too, as in a list, so they count only before a function or a link to a program.
+fn hides_formula(text: &str) -> bool {
+    text.split(OTHER_SEPARATORS).skip(1).any(|part| {
+        let part =
+            part.trim_start_matches(|it: char| it.is_whitespace() || it.is_control() || it == '"');
+        let has_call =
+            || (part.match_indices('(')).any(|(at, _)| part[..at].ends_with(char::is_alphanumeric));
+        let has_link = || part.contains(['|', '\\', '[']) && part.contains('!');
+        part.starts_with(['=', '＝'])
+            || part.starts_with(FORMULA_SIGNS) && (has_call() || has_link())
+    })
 }
 
 /// Puts an apostrophe before what a spreadsheet would run as a formula or change as a number or a date, and before
@@ -219,6 +244,30 @@ fn as_text(cell: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn formula_after_another_separator_is_found() {
+        for text in [
+            "a;=1",
+            "a\n =A1",
+            "a\t\"＝1",
+            "a;-1+SUM(A1)",
+            "a\r@SUM(A1)",
+            "a;+program|x!A0",
+        ] {
+            assert!(hides_formula(text), "{text}");
+        }
+        for text in [
+            "=1",
+            "a=1;b=2",
+            "a; -1",
+            "list\n- item (optional)\n- done!",
+            "a;f(x)",
+            "{\n \"@id\": 1\n}",
+        ] {
+            assert!(!hides_formula(text), "{text}");
+        }
+    }
 
     #[test]
     fn formulas_and_long_numbers_stay_text() {
