@@ -103,7 +103,8 @@
 //! confirmations ([`replica::Leadership`]) and asks the controller to change the ISR. `shard/replication` applies both roles.
 //!
 //! A leader answers `acks=1` before the commit only for topics that it has announced in the metadata log
-//! (`cluster/acks_announcer.rs`). The controller takes other partitions from a silent broker before its session ends.
+//! (`cluster/acks_announcer.rs`), and only while its heartbeats renew its lease. The controller takes other partitions from a
+//! silent broker before its session ends.
 //!
 //! # Groups and transactions
 //!

@@ -1,4 +1,5 @@
-//! `acks=1` on replicated partitions: it is answered before the commit only once its topic is announced.
+//! `acks=1` on replicated partitions: it is answered before the commit only once its topic is announced, and while
+//! the leader has a lease.
 
 use crate::broker::Topic;
 use crate::client::{Client, produce_request};
@@ -215,4 +216,93 @@ fn a_controlled_shutdown_does_not_wait_for_a_stopped_follower() {
     let error = produce(&mut three.client(2), &topic, "uncommitted");
     assert_eq!(error, ErrorCode::NONE);
     three.take(2).stop();
+}
+
+/// Restarts the controller with a session of 3 s. The other brokers' own setting stays at an hour.
+fn shorten_sessions(three: &mut Three) {
+    three.take(1).stop();
+    three.start_broker_with(1, &["broker.session.timeout.ms=3000"]);
+}
+
+#[test]
+fn a_paused_leader_that_was_replaced_acknowledges_nothing_that_its_successor_lacks() {
+    let (mut three, topic) = replicated_topic();
+    shorten_sessions(&mut three);
+    let mut clients = [(); 4].map(|()| three.client(2));
+    acknowledge_alone(&three, &topic);
+    three.broker(3).resume();
+    for client in &mut clients {
+        client.append(&topic, 0, batch(&["before"]));
+    }
+    three.broker(2).pause();
+    three.wait_for_leader(&topic, 3);
+    let late = ["a", "b", "c", "d"];
+    for (client, value) in clients.iter_mut().zip(late) {
+        client.send(9, &produce_request(1, &topic, vec![(0, batch(&[value]))]));
+    }
+    three.broker(2).resume();
+    for (client, value) in clients.iter_mut().zip(late) {
+        let (response, _) = client.receive::<ProduceResponse>(9);
+        let error = response.responses[0].partition_responses[0].error_code;
+        // The broker may lead again by the time that it reads the request.
+        let is_kept = || values(&three.log(3, &topic)).iter().any(|it| it == value);
+        match error {
+            ErrorCode::NONE => assert!(until(is_kept, |is_kept| *is_kept)),
+            error => assert_eq!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        }
+    }
+}
+
+#[test]
+fn without_a_controller_acks_1_is_answered_once_the_in_sync_replicas_have_it() {
+    let mut three = Three::start(&["replica.lag.time.max.ms=3600000", "min.insync.replicas=3"]);
+    let (shared, lone) = (
+        three.topic_on("shared", &[2, 3]),
+        three.topic_on("lone", &[2]),
+    );
+    let under_min_isr = three.topic_on("under-min-isr", &[2, 3, 1]);
+    shorten_sessions(&mut three);
+    let mut client = three.client(2);
+    for topic in [&shared, &under_min_isr] {
+        acknowledge_alone(&three, topic);
+        three.broker(3).resume();
+    }
+    three.take(1).stop();
+    // The lease lasts 2 s.
+    std::thread::sleep(Duration::from_secs(2));
+    for topic in [&shared, &under_min_isr] {
+        assert_eq!(produce(&mut client, topic, "replicated"), ErrorCode::NONE);
+        assert_eq!(values(&three.log(3, topic)), ["alone", "replicated"]);
+    }
+
+    three.broker(3).pause();
+    assert_eq!(produce(&mut client, &lone, "lone"), ErrorCode::NONE);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| produce(&mut client, &shared, "waiting"));
+        until(|| values(&three.log(2, &shared)).len(), |count| *count == 3);
+        std::thread::sleep(Duration::from_millis(300));
+        assert!(!waiting.is_finished());
+        // The renewed lease answers it, although the follower stays in the ISR.
+        three.spawn_broker(1, &[]);
+        assert_eq!(waiting.join().unwrap(), ErrorCode::NONE);
+    });
+}
+
+#[test]
+fn the_last_broker_to_stop_leads_again_with_what_it_has_acknowledged_alone() {
+    let mut three = Three::start(&["replica.lag.time.max.ms=3600000", "min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.take(3).stop();
+    assert_eq!(
+        produce(&mut three.client(2), &topic, "alone"),
+        ErrorCode::NONE
+    );
+    three.take(2).stop();
+    three.take(1).stop();
+
+    three.start_broker(1);
+    three.start_broker(3);
+    assert_eq!(leader(&three, &topic), -1);
+    three.start_broker(2);
+    until(|| values(&three.log(3, &topic)), |it| *it == ["alone"]);
 }

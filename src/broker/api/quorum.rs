@@ -118,6 +118,7 @@ fn heartbeat(
     if !is_extended {
         return wait(FromBroker::Decision(head));
     }
+    let session_ms = context.config.replication.session_timeout_ms as i64;
     Progress::Wait(Pending::boxed(move |_, first| {
         Progress::Wait(Pending::boxed(move |_, second| {
             let (
@@ -138,6 +139,7 @@ fn heartbeat(
                 load_request: status.load_request as i8,
                 records_acks: true,
                 wants_handover: status.wants_handover,
+                session_ms,
             })
         }))
     }))

@@ -13,15 +13,18 @@
 //! - From the beginning of a controlled shutdown on, nothing is permitted. The broker asks for successors only when its
 //!   followers have caught up, or have had the time after which they are out of sync.
 //!
-//! The first invariant does not hold where an announcement protects nothing: under a controller that records none, and
-//! when none has been reached for so long that Kafka would have fenced this broker too. It does hold while the controllers
-//! refuse connections, because they may be running behind a proxy that restarts.
+//! The first invariant does not hold under a controller that records no announcements, where they would protect nothing.
+//!
+//! An announcement protects a leader only while its session lasts, so the shards also need a lease ([`renewal`]).
+
+mod renewal;
 
 use crate::mail::{AcksMail, Outbox, Review};
 use crate::metadata::announced_acks::ANNOUNCED_TOPICS_MAX;
 use crate::sorted::SortedSet;
 use crate::types::{Now, ShardId, TopicId};
 use millstream_formats::internal::AcksAnnouncement;
+use renewal::{Renewal, lease_us};
 use std::sync::Arc;
 
 /// A topic is withdrawn after one to two of these intervals without `acks=1`, in microseconds.
@@ -29,8 +32,6 @@ const IDLE_US: u64 = 300_000_000;
 /// A handover waits for the followers so many times, with this pause in microseconds.
 const HANDOVER_ROUNDS: u32 = 40;
 const HANDOVER_PAUSE_US: u64 = 25_000;
-/// A topic is served unannounced after so many sessions. The second allows for reconnecting after an outage.
-const PATIENCE_SESSIONS: u64 = 2;
 
 /// What the announcer needs to know of its broker.
 #[derive(Clone, Copy)]
@@ -58,6 +59,8 @@ pub(super) struct AcksAnnouncer {
     /// Whether the active controller records announcements, and when it last answered a heartbeat, in microseconds.
     is_recorded: bool,
     answered_us: u64,
+    /// `None` if the controller is in this process, where the broker's session never ends.
+    renewal: Option<Renewal>,
     shutdown: Option<Shutdown>,
 }
 
@@ -70,8 +73,8 @@ enum Shutdown {
 
 enum Stage {
     Settled,
-    /// The announcement is on its way since then, in microseconds.
-    Announcing(u64),
+    /// The announcement is on its way.
+    Announcing,
     Reviewing(Round),
 }
 
@@ -100,7 +103,12 @@ impl Round {
 
 impl AcksAnnouncer {
     /// The first [`AcksAnnouncer::drive`] permits nothing, and has to precede the first image.
-    pub(super) fn new(shards: u16, session_ms: u64, lag_ms_max: u64) -> AcksAnnouncer {
+    pub(super) fn new(
+        shards: u16,
+        session_ms: u64,
+        lag_ms_max: u64,
+        is_remote: bool,
+    ) -> AcksAnnouncer {
         AcksAnnouncer {
             shards,
             session_us: session_ms.saturating_mul(1000),
@@ -108,11 +116,12 @@ impl AcksAnnouncer {
             announcement: AcksAnnouncement::default(),
             topics: SortedSet::new(),
             requested: SortedSet::new(),
-            stage: Stage::Announcing(0),
+            stage: Stage::Announcing,
             wants_handover: false,
             idle_review_us: 0,
             is_recorded: true,
             answered_us: 0,
+            renewal: is_remote.then(Renewal::new),
             shutdown: None,
         }
     }
@@ -128,9 +137,43 @@ impl AcksAnnouncer {
         }
     }
 
-    /// A controller has accepted a heartbeat.
-    pub(super) fn on_heartbeat(&mut self, now: Now) {
+    /// A heartbeat is sent.
+    pub(super) fn on_heartbeat_request(&mut self, now: Now, wants_fence: bool) {
+        if let Some(renewal) = &mut self.renewal {
+            renewal.on_request(now);
+            if wants_fence {
+                renewal.revoke();
+            }
+        }
+    }
+
+    /// A controller has accepted that heartbeat. Returns whether there is news for the next one.
+    pub(super) fn on_heartbeat(&mut self, now: Now, is_fenced: bool) -> bool {
         self.answered_us = now.monotonic_us;
+        let Some(renewal) = &mut self.renewal else {
+            return false;
+        };
+        if is_fenced {
+            renewal.revoke();
+            return false;
+        }
+        let has_ended = renewal.extend(now, self.session_us);
+        let is_repeated = has_ended && self.is_recorded && !self.topics.is_empty();
+        if is_repeated {
+            self.announcement.version += 1;
+            renewal.await_version(self.announcement.version);
+        }
+        is_repeated
+    }
+
+    /// The controller's `broker.session.timeout.ms`, which need not be this broker's.
+    pub(super) fn set_session_ms(&mut self, session_ms: u64) {
+        self.session_us = session_ms.saturating_mul(1000);
+    }
+
+    /// When the leases end that were renewed no later than this broker's, in microseconds.
+    pub(super) fn leases_end_us(&self) -> u64 {
+        self.answered_us.saturating_add(lease_us(self.session_us))
     }
 
     pub(super) fn begin_shutdown(&mut self, now: Now) {
@@ -167,7 +210,7 @@ impl AcksAnnouncer {
     pub(super) fn poll_timeout(&self) -> Option<u64> {
         let due_us = match &self.stage {
             Stage::Settled => (!self.topics.is_empty()).then_some(self.idle_review_us),
-            Stage::Announcing(since_us) => Some(self.deadline_us(*since_us)),
+            Stage::Announcing => None,
             Stage::Reviewing(round) => (round.missing == 0).then_some(round.next_us),
         };
         match self.shutdown {
@@ -180,20 +223,25 @@ impl AcksAnnouncer {
         }
     }
 
-    fn deadline_us(&self, since_us: u64) -> u64 {
-        let patience_us = self.session_us.saturating_mul(PATIENCE_SESSIONS);
-        (since_us.min(self.answered_us)).saturating_add(patience_us)
-    }
-
     /// Goes on as far as it can. Returns whether there is news for a heartbeat.
     pub(super) fn drive(&mut self, now: Now, installed: Installed, out: &mut Outbox) -> bool {
+        let announced = if self.is_recorded {
+            installed.version
+        } else {
+            i64::MAX
+        };
+        if let Some(lease) = (self.renewal.as_mut()).and_then(|it| it.publish(now, announced)) {
+            self.broadcast(&AcksMail::Lease(lease), out);
+        }
         match self.shutdown {
             Some(Shutdown::Draining(since_us)) => {
                 let until_us = self.shutdown_deadline_us(since_us);
                 let is_reviewed =
                     matches!(&self.stage, Stage::Reviewing(round) if round.missing == 0);
-                let is_over =
-                    until_us <= now.monotonic_us || installed.is_quorum_down && is_reviewed;
+                // Nothing has been acknowledged ahead of the followers since the lease ended.
+                let is_hopeless =
+                    installed.is_quorum_down && self.leases_end_us() <= now.monotonic_us;
+                let is_over = until_us <= now.monotonic_us || is_hopeless && is_reviewed;
                 if self.drain(now.monotonic_us, installed, out) {
                     self.shutdown = Some(Shutdown::Drained);
                 } else if is_over {
@@ -227,10 +275,8 @@ impl AcksAnnouncer {
     /// Returns whether another step may follow at once.
     fn step(&mut self, now_us: u64, installed: Installed, out: &mut Outbox) -> bool {
         match &mut self.stage {
-            Stage::Announcing(since_us) => {
-                let since_us = *since_us;
-                let is_installed = installed.version >= self.announcement.version;
-                if !is_installed && self.is_recorded && now_us < self.deadline_us(since_us) {
+            Stage::Announcing => {
+                if self.is_recorded && installed.version < self.announcement.version {
                     return false;
                 }
                 self.permit(out);
@@ -241,7 +287,7 @@ impl AcksAnnouncer {
                     self.idle_review_us = now_us + IDLE_US;
                 }
                 self.topics.extend(std::mem::take(&mut self.requested));
-                self.announce(now_us);
+                self.announce();
             }
             Stage::Settled => {
                 let kind = match std::mem::take(&mut self.wants_handover) {
@@ -268,13 +314,13 @@ impl AcksAnnouncer {
                 }
                 // What stays is in both announcements.
                 self.permit(out);
-                self.announce(now_us);
+                self.announce();
             }
         }
         true
     }
 
-    fn announce(&mut self, now_us: u64) {
+    fn announce(&mut self) {
         let has_all_topics = self.topics.len() > ANNOUNCED_TOPICS_MAX;
         let listed = self.topics.iter().copied().filter(|_| !has_all_topics);
         let next = AcksAnnouncement {
@@ -286,7 +332,7 @@ impl AcksAnnouncer {
             self.announcement = next;
             self.announcement.version += 1;
         }
-        self.stage = Stage::Announcing(now_us);
+        self.stage = Stage::Announcing;
     }
 
     fn permit(&self, out: &mut Outbox) {

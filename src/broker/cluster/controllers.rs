@@ -25,7 +25,7 @@ use crate::controller::internal_topics::replication_features;
 use crate::controller::{BrokerStatus, StatusResponse, may_become_candidate, status_features};
 use crate::io::Pieces;
 use crate::mail::{Answer, Ask, BalancerAsk, InspectAsk, Inspected, Mail};
-use crate::metadata::announced_acks::announced_version;
+use crate::metadata::announced_acks::{announced_version, needs_handover};
 use crate::metadata::{Image, LOST_DIRECTORY, NO_LOG_DIRECTORY, STEP_ASIDE_DIRECTORY, versions};
 use crate::mutation::{Mutation, planted};
 use crate::replica::ChangeAnswer;
@@ -91,6 +91,7 @@ impl Controllers {
                 config.shards,
                 config.replication.session_timeout_ms,
                 config.replication.lag_ms_max,
+                link.remote().is_some(),
             ),
             roll_call: RollCall::default(),
             is_extended: link.remote().is_none(),
@@ -173,6 +174,28 @@ impl Controllers {
 
     pub(super) fn awaits_followers(&self) -> bool {
         self.acks.is_draining()
+    }
+
+    /// Until when a broker that cannot leave the ISRs has to go on fetching, in microseconds. It stays a candidate, so it must
+    /// have all that its leaders acknowledge before their leases end.
+    pub(super) fn follows_until_us(&self) -> u64 {
+        let (image, _) = self.link.committed();
+        let mut partitions = image.partitions_of_broker(self.node);
+        let follows_acks = partitions.any(|(topic, _, partition)| {
+            partition.leader != self.node
+                && partition.isr.contains(&self.node)
+                && needs_handover(image, partition.leader, topic.id)
+        });
+        let (usual_ms, quick_ms) = self.intervals_ms;
+        let interval_ms = if self.is_extended { quick_ms } else { usual_ms };
+        match follows_acks {
+            // A leader's last heartbeat may be an interval later than this broker's. The second is for the last fetch.
+            true => self
+                .acks
+                .leases_end_us()
+                .saturating_add(2 * interval_ms * 1000),
+            false => 0,
+        }
     }
 
     /// Limits how long clients' requests still wait for a controller.
@@ -494,6 +517,7 @@ impl Controllers {
                     && self
                         .roll_call
                         .check(now, self.shards, session_ms, context.out);
+                self.acks.on_heartbeat_request(now, request.want_fence);
                 let status = BrokerStatus {
                     broker: self.node,
                     broker_epoch: request.broker_epoch,
@@ -553,6 +577,9 @@ impl Controllers {
     ) {
         self.is_extended = response.is_extended;
         self.acks.set_recorded(response.records_acks);
+        if response.session_ms > 0 {
+            self.acks.set_session_ms(response.session_ms.unsigned_abs());
+        }
         (self.heartbeats).set_quick(self.is_extended && self.link.remote().is_some());
         if let Some(membership) = &mut self.membership {
             let (usual_ms, quick_ms) = self.intervals_ms;
@@ -645,9 +672,9 @@ impl Controllers {
             info!("this broker serves in its cluster");
         }
         if error == ErrorCode::NONE {
-            self.acks.on_heartbeat(now);
+            let has_announcement = self.acks.on_heartbeat(now, response.is_fenced);
             self.log_reports.acknowledged();
-            if self.log_reports.has_unsent() {
+            if has_announcement || self.log_reports.has_unsent() {
                 membership.hurry(now);
             }
         }

@@ -414,6 +414,11 @@ impl Cluster {
         (self.controllers.as_ref()).is_some_and(|it| it.awaits_followers())
     }
 
+    /// See [`Controllers::follows_until_us`].
+    pub(crate) fn follows_until_us(&self) -> u64 {
+        (self.controllers.as_ref()).map_or(0, |it| it.follows_until_us())
+    }
+
     /// The shard drains its connections.
     pub(crate) fn begin_drain(&mut self, now: Now) {
         if let Some(controllers) = &mut self.controllers {

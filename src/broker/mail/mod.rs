@@ -25,7 +25,7 @@ mod shard_moves;
 mod shares;
 mod tiers;
 
-pub(crate) use acks::{AcksMail, Review};
+pub(crate) use acks::{AcksMail, Lease, Review};
 pub(crate) use active_shards::{ActiveShards, data_shards};
 pub(crate) use balancer::{BalancerAsk, ShardLoad};
 pub(crate) use computation::{Computation, Computed};

@@ -125,5 +125,7 @@ message! {
         records_acks:      bool       [0+]  tag 19798;
         /// It waits for the broker to withdraw its announcement, in order to elect preferred leaders.
         wants_handover:    bool       [0+]  tag 19799;
+        /// The controller's `broker.session.timeout.ms`, or 0 from a release that does not report it.
+        session_ms:        i64        [0+]  tag 19800;
     }
 }

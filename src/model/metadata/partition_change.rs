@@ -9,6 +9,8 @@
 //!   its broker stopped uncleanly and may have lost records that another replica has.
 //! - A leader that can go on is not replaced while it serves `acks=1` ([`PartitionChange::awaits_handover`]). A preferred
 //!   election then changes nothing, and a reassignment that removes the leader stays open.
+//! - When such a leader is fenced or stops, the replicas that had left the ISR before it are no longer eligible: they lack what
+//!   it has acknowledged since ([`change_partitions`]). They stay candidates for a comparison of the logs.
 //!
 //! The rules are those of Apache Kafka 4.4's PartitionChangeBuilder, except that successors are chosen by load
 //! ([`Successors`]), that a partition's only replica is always a candidate, and that there may be several last known
@@ -474,6 +476,13 @@ pub fn change_partitions(
             let mut change = PartitionChange::new(image, topic, index, partition).after(event);
             if is_unclean(topic) {
                 change.election = Election::Unclean;
+            } else if event == BrokerEvent::Leaves(partition.leader)
+                && !partition.elr.is_empty()
+                && needs_handover(image, id, topic.id)
+                && elects_by_logs(image, partition)
+            {
+                // They have every committed record, but not those that were acknowledged with `acks=1`.
+                change.elr.clear();
             }
             change.record_spread(&mut successors, |_| true)
         })

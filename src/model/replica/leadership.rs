@@ -679,6 +679,17 @@ impl Leadership {
         }
     }
 
+    /// The offset before which all in-sync replicas have the records. Unlike the high watermark, it advances while they are
+    /// fewer than `min.insync.replicas`.
+    #[cold]
+    pub fn replicated_end(&self) -> Offset {
+        let followers = self.followers.iter().flat_map(|it| &it.all);
+        let ends = followers
+            .filter(|it| it.counts_for_commit())
+            .map(|it| it.end);
+        ends.fold(self.end, Offset::min).max(self.high_watermark)
+    }
+
     // -- consumers
 
     /// Everything before it is committed.

@@ -4,6 +4,7 @@
 use super::cluster::registered_machine;
 use super::ledger::{Ledger, PartitionKey};
 use super::replicas::describe;
+use millstream::metadata::announced_acks::needs_handover;
 use millstream::metadata::{Image, NO_LEADER, Partition, Resource};
 use millstream::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +127,12 @@ impl Elections {
                     restarted: &self.restarted,
                     is_empty: ledger.is_empty(key),
                     keeps_elr,
+                    loses_leader_of_acks: before.isr.iter().any(|node| {
+                        !after.isr.contains(node)
+                            && [&ledger.image, next]
+                                .iter()
+                                .any(|image| needs_handover(image, *node, topic.id))
+                    }),
                 };
                 history.is_exhausted |= change.exhausts_candidates();
                 if before == after {
@@ -266,6 +273,8 @@ struct Change<'a> {
     is_empty: bool,
     /// The ELR feature is enabled before and after.
     keeps_elr: bool,
+    /// A broker that serves `acks=1` leaves the ISR. If it led, the ELR lacks records that it has acknowledged.
+    loses_leader_of_acks: bool,
 }
 
 impl Change<'_> {
@@ -284,11 +293,14 @@ impl Change<'_> {
     }
 
     /// Below `min.insync.replicas` a replica that leaves the ISR stays a candidate, and so does every candidate of a
-    /// partition without a leader, until its broker restarts.
+    /// partition without a leader, until its broker restarts or a leader that serves `acks=1` leaves after it.
     fn check_candidates(&self, min_isr: usize) {
         let (before, after) = (self.before, self.after);
-        let is_accounted_for =
-            |node: &NodeId| is_candidate(after, *node) || self.restarted.contains(node);
+        let is_accounted_for = |node: &NodeId| {
+            is_candidate(after, *node)
+                || self.restarted.contains(node)
+                || self.loses_leader_of_acks && after.last_known_elr.contains(node)
+        };
         let staying = before
             .isr
             .iter()

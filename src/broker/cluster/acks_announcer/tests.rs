@@ -1,8 +1,8 @@
 //! When the announcer permits, announces and withdraws topics.
 
 use super::*;
-use crate::mail::{Ask, Mail};
-use crate::types::Uuid;
+use crate::mail::{Ask, Lease, Mail};
+use crate::types::{Timestamp, Uuid};
 use millstream_model::fixtures::at_us;
 
 const A: TopicId = Uuid([1; 16]);
@@ -15,6 +15,7 @@ struct Broker {
     now_us: u64,
     installed: Installed,
     permitted: Vec<TopicId>,
+    lease: Lease,
     /// What the shard reports in a review.
     needed: Vec<TopicId>,
 }
@@ -22,7 +23,7 @@ struct Broker {
 impl Broker {
     fn new() -> Broker {
         Broker {
-            announcer: AcksAnnouncer::new(1, 9000, 30_000),
+            announcer: AcksAnnouncer::new(1, 9000, 30_000, true),
             now_us: 0,
             installed: Installed {
                 version: 0,
@@ -30,12 +31,15 @@ impl Broker {
                 is_quorum_down: false,
             },
             permitted: Vec::new(),
+            lease: Lease::default(),
             needed: Vec::new(),
         }
     }
 
     fn serving(topics: &[TopicId]) -> Broker {
         let mut broker = Broker::new();
+        broker.drive();
+        broker.heartbeat(0, 0);
         for topic in topics {
             broker.request(*topic);
             broker.install();
@@ -60,9 +64,23 @@ impl Broker {
             };
             match mail {
                 AcksMail::Permit(topics) => self.permitted = topics.iter().copied().collect(),
+                AcksMail::Lease(lease) => self.lease = lease,
                 _ => (self.announcer).on_mail(AcksMail::Reviewed(self.needed.clone())),
             }
         }
+    }
+
+    /// A heartbeat that is sent and answered at these seconds.
+    fn heartbeat(&mut self, sent: u64, answered: u64) {
+        self.announcer
+            .on_heartbeat_request(at_us(sent * SECOND_US), false);
+        self.now_us = answered * SECOND_US;
+        self.announcer.on_heartbeat(at_us(self.now_us), false);
+        self.drive();
+    }
+
+    fn has_lease_at(&self, second: u64) -> bool {
+        self.lease.is_valid(at_us(second * SECOND_US))
     }
 
     fn request(&mut self, topic: TopicId) {
@@ -96,7 +114,7 @@ fn topic_is_permitted_only_when_its_announcement_is_installed() {
 }
 
 #[test]
-fn topic_is_served_unannounced_where_no_controller_would_spare_it() {
+fn topic_is_served_unannounced_only_under_a_controller_that_records_nothing() {
     let mut broker = Broker::new();
     broker.announcer.set_recorded(false);
     broker.request(A);
@@ -104,15 +122,48 @@ fn topic_is_served_unannounced_where_no_controller_would_spare_it() {
     assert_eq!(broker.install(), [A]);
     broker.announcer.set_recorded(true);
 
-    broker.announcer.on_heartbeat(at_us(100 * SECOND_US));
-    broker.now_us = 110 * SECOND_US;
+    broker.now_us = 1000 * SECOND_US;
     broker.request(B);
-    assert_eq!(broker.permitted, [A]);
-    broker.await_timeout();
     assert_eq!(
-        (broker.now_us, broker.permitted),
-        (118 * SECOND_US, vec![A, B])
+        (broker.announcer.poll_timeout(), broker.permitted),
+        (None, vec![A])
     );
+}
+
+#[test]
+fn lease_counts_from_the_sending_of_a_heartbeat_and_by_the_controllers_session() {
+    let mut broker = Broker::serving(&[A]);
+    broker.heartbeat(2, 5);
+    assert!(broker.has_lease_at(7) && !broker.has_lease_at(8));
+    broker.announcer.set_session_ms(3000);
+    broker.heartbeat(5, 5);
+    assert!(broker.has_lease_at(6) && !broker.has_lease_at(7));
+    assert_eq!(broker.announcer.unrecorded(broker.installed.version), None);
+}
+
+#[test]
+fn lease_that_has_ended_returns_only_with_a_later_announcement() {
+    let mut broker = Broker::serving(&[A]);
+    broker.heartbeat(20, 20);
+    broker.heartbeat(21, 21);
+    assert!(!broker.has_lease_at(21));
+    assert_eq!(broker.install(), [A]);
+    assert!(broker.has_lease_at(26) && !broker.has_lease_at(27));
+}
+
+#[test]
+fn lease_ends_with_a_fence_and_during_a_suspension() {
+    let mut broker = Broker::serving(&[A]);
+    let mut resumed = at_us(SECOND_US);
+    resumed.wall = Timestamp(resumed.wall.0 + 60_000);
+    assert!(broker.has_lease_at(1) && !broker.lease.is_valid(resumed));
+    broker.announcer.on_heartbeat_request(at_us(0), true);
+    assert!(!broker.has_lease_at(0));
+
+    let mut broker = Broker::serving(&[A]);
+    broker.announcer.on_heartbeat(at_us(0), true);
+    broker.heartbeat(1, 1);
+    assert!(!broker.has_lease_at(1));
 }
 
 #[test]
@@ -129,7 +180,6 @@ fn idle_topic_is_withdrawn_unless_a_partition_may_have_been_missed() {
 #[test]
 fn handover_withdraws_what_is_replicated_within_a_second_before_announcing_it_again() {
     let mut broker = Broker::serving(&[A, B]);
-    broker.announcer.on_heartbeat(at_us(0));
     broker.announcer.begin_handover();
     broker.needed = vec![A, B];
     broker.drive();
@@ -164,7 +214,7 @@ fn shutdown_waits_for_the_followers_until_they_are_out_of_sync_or_its_own_sessio
         broker.request(B);
         while broker.announcer.is_draining() {
             if broker.now_us <= answered_until_us {
-                broker.announcer.on_heartbeat(at_us(broker.now_us));
+                broker.announcer.on_heartbeat(at_us(broker.now_us), false);
             }
             if broker.announcer.poll_timeout() >= Some(caught_up_us) {
                 broker.needed.clear();

@@ -133,10 +133,15 @@ impl Worker {
                         .voter_host()
                         .is_some_and(|host| host.voter().lacks_majority()) =>
             {
-                info!(
-                    "stopping without a controlled shutdown: this node does not reach a majority of the metadata quorum"
-                );
-                self.stop(out);
+                let until_us = self.cluster.follows_until_us();
+                if now.monotonic_us < until_us {
+                    self.leave_until_us = self.leave_until_us.map(|at_us| at_us.min(until_us));
+                } else {
+                    info!(
+                        "stopping without a controlled shutdown: this node does not reach a majority of the metadata quorum"
+                    );
+                    self.stop(out);
+                }
             }
             _ if !self.shard.is_accepting() && self.cluster.is_ready() => {
                 self.shard.acceptor_mut().open(out);

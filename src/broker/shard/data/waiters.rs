@@ -5,6 +5,10 @@ use crate::types::{Now, Offset, Prefetch, ReturnTo, Timestamp};
 use crate::wire::ErrorCode;
 use std::collections::VecDeque;
 
+/// How long `acks=1` waits for other replicas, in microseconds. Kafka ignores the timeout of such a request, so clients need
+/// not set it. This is the default of their `request.timeout.ms`.
+const LEADER_ACKS_TIMEOUT_US: u64 = 30_000_000;
+
 /// What a producer waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Acks {
@@ -73,7 +77,7 @@ impl PendingAck {
     pub(super) fn until_us(&self) -> u64 {
         match self.acks {
             Acks::All { until_us } => until_us,
-            Acks::Leader => u64::MAX,
+            Acks::Leader => self.since_us + LEADER_ACKS_TIMEOUT_US,
         }
     }
 }
@@ -197,16 +201,22 @@ impl Waiters {
 
     /// Takes out those that this replica has and that have waited for others until now.
     pub(super) fn take_late(&mut self, replica_end: Offset, now_us: u64) -> Vec<PendingAck> {
-        let (late, waiting) = std::mem::take(&mut self.committed)
-            .into_iter()
-            .partition(|ack| ack.last < replica_end && ack.until_us() <= now_us);
-        self.committed = waiting;
-        late.into()
+        let mut late = Vec::new();
+        for queue in [&mut self.committed, &mut self.written] {
+            for ack in std::mem::take(queue) {
+                match ack.last < replica_end && ack.until_us() <= now_us {
+                    true => late.push(ack),
+                    false => queue.push_back(ack),
+                }
+            }
+        }
+        late
     }
 
     /// When the first of them has waited too long.
     pub(crate) fn due_us(&self) -> Option<u64> {
-        self.committed.iter().map(PendingAck::until_us).min()
+        let all = self.committed.iter().chain(&self.written);
+        all.map(PendingAck::until_us).min()
     }
 }
 
@@ -260,6 +270,15 @@ mod tests {
         let lost = waiters.take_from(Offset(2));
         assert_eq!(lost.map(|ack| ack.last.0).collect::<Vec<_>>(), [2, 3]);
         assert_eq!(answered(&mut waiters, 9, 9), [0, 1]);
+    }
+
+    #[test]
+    fn acks_1_does_not_wait_for_other_replicas_forever() {
+        let mut waiters = waiters(&[(0, Acks::Leader), (1, Acks::Leader)]);
+        let due_us = waiters.due_us().unwrap();
+        assert!(waiters.take_late(Offset(1), due_us - 1).is_empty());
+        assert_eq!(waiters.take_late(Offset(1), due_us).len(), 1);
+        assert_eq!(answered(&mut waiters, 9, 0), [1]);
     }
 
     #[test]

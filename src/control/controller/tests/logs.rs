@@ -438,3 +438,34 @@ fn synced_records_that_every_log_lacks_are_given_up_only_on_request() {
         assert_eq!(world.partition().leader.0, leader);
     }
 }
+
+/// Broker 1 serves `acks=1` alone in the ISR and falls silent, while the eligible broker 2 runs.
+fn without_last_leader_of_acks_1() -> World {
+    let mut world = World::reporting();
+    world.announce(1, &["t"]);
+    world.sync(&[1, 2]);
+    world.sync(&[1]);
+    assert_eq!(world.standing(), (1, vec![1], vec![2]));
+    world.lose(&[1]);
+    assert_eq!(world.standing(), (-1, vec![], vec![1]));
+    world
+}
+
+#[test]
+fn last_leader_of_acks_1_is_waited_for_instead_of_an_eligible_replica() {
+    let mut world = without_last_leader_of_acks_1();
+    world.beat(1, |_| {}).unwrap();
+    assert_eq!(world.standing(), (1, vec![1], vec![]));
+}
+
+#[test]
+fn replica_that_was_eligible_is_elected_if_the_last_leader_of_acks_1_has_lost_records() {
+    let (mut world, elections) = (
+        without_last_leader_of_acks_1(),
+        &mut LogElections::default(),
+    );
+    world.restart(1, 1);
+    assert_eq!(world.report(elections, 1, (1, 5, 5)), -1);
+    assert_eq!(world.report(elections, 3, (1, 7, 7)), -1);
+    assert_eq!(world.report(elections, 2, (1, 9, 9)), 2);
+}

@@ -165,9 +165,7 @@ impl Partitions {
         };
         let reached = match acks {
             Acks::All { .. } => log.high_watermark(),
-            Acks::Leader => {
-                (partition.leader_acks).answered_end(log.replica_end(), log.high_watermark())
-            }
+            Acks::Leader => partition.answered_end(now, &self.announced),
         };
         if admitted.last < reached || planted(Mutation::AcknowledgedBeforeWritten) {
             return self

@@ -60,8 +60,12 @@ impl Partitions {
                 .on_commit(now, self.env.id, slot, partition, &mut self.responses);
         }
         let high_watermark = partition.store.log().high_watermark();
+        let answered_end = match partition.waiters.has_leader_acks() {
+            true => partition.answered_end(now, &self.announced),
+            false => high_watermark,
+        };
         partition.waiters.release(
-            (partition.leader_acks).answered_end(replica_end, high_watermark),
+            answered_end,
             high_watermark,
             #[inline(always)]
             |ack| {
@@ -115,7 +119,7 @@ impl Partitions {
         let due_us = ack.until_us();
         partition.waiters.insert(ack);
         let is_first = partition.acks_due_us.is_none_or(|first| due_us < first);
-        if partition.leadership.waits_for_others() && is_first && due_us < u64::MAX {
+        if partition.leadership.waits_for_others() && is_first {
             self.set_acks_due(slot, Some(due_us));
         }
     }

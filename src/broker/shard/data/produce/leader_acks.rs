@@ -1,8 +1,11 @@
 //! `acks=1` on replicated partitions: a produce is answered before its commit only while its topic is announced
 //! (`cluster::acks_announcer`). Otherwise it is *held*: it waits for the announcement or for the high watermark, whichever
 //! comes first. `acks=0` has no answer, but announces its topic too.
+//!
+//! Without a valid [`Lease`], the leader may have been replaced. A produce that is not held is then answered once all in-sync
+//! replicas have it, because only they can have been elected.
 
-use crate::mail::{AcksMail, Outbox, Review};
+use crate::mail::{AcksMail, Lease, Outbox, Review};
 use crate::shard::data::partitions::{PartitionSlot, Partitions, occupied};
 use crate::shard::data::{Leadership, Partition};
 use crate::sorted::SortedSet;
@@ -35,16 +38,6 @@ impl LeaderAcks {
         self.is_held
     }
 
-    /// The offset before which `acks=1` is answered.
-    #[inline(always)]
-    pub(super) fn answered_end(&self, replica_end: Offset, high_watermark: Offset) -> Offset {
-        if self.is_held {
-            high_watermark
-        } else {
-            replica_end
-        }
-    }
-
     /// Notes a batch with `acks=1`.
     #[inline(always)]
     pub(super) fn on_append(&mut self, last: Offset) {
@@ -53,6 +46,18 @@ impl LeaderAcks {
 }
 
 impl Partition {
+    /// The offset before which `acks=1` is answered.
+    #[inline(always)]
+    pub(super) fn answered_end(&self, now: Now, announced: &AnnouncedTopics) -> Offset {
+        match &self.leadership {
+            _ if self.leader_acks.is_held => self.store.log().high_watermark(),
+            Leadership::Leading(leadership) if !announced.lease.is_valid(now) => {
+                leadership.replicated_end()
+            }
+            _ => self.store.log().replica_end(),
+        }
+    }
+
     /// Whether an election could truncate records that this leader has acknowledged.
     pub(crate) fn has_uncommitted_acks(&self) -> bool {
         self.leadership.waits_for_others()
@@ -75,6 +80,7 @@ pub(in crate::shard::data) struct AnnouncedTopics {
     /// `None` on a shard without a controller, which holds nothing.
     permitted: Option<Arc<SortedSet<TopicId>>>,
     requested: SortedSet<TopicId>,
+    lease: Lease,
 }
 
 impl AnnouncedTopics {
@@ -99,6 +105,10 @@ impl Partitions {
             AcksMail::Permit(topics) => {
                 (self.announced.requested).retain(|topic| !topics.contains(topic));
                 self.permit_leader_acks(now, topics, out);
+            }
+            AcksMail::Lease(lease) => {
+                self.announced.lease = lease;
+                self.release_leader_acks(now, out);
             }
             AcksMail::Review(kind) => {
                 let needed = self.review_announced_topics(kind);
@@ -140,6 +150,11 @@ impl Partitions {
 
     fn permit_leader_acks(&mut self, now: Now, topics: Arc<SortedSet<TopicId>>, out: &mut Outbox) {
         self.announced.permitted = Some(topics);
+        self.release_leader_acks(now, out);
+    }
+
+    /// Answers the produces that no longer have to wait.
+    fn release_leader_acks(&mut self, now: Now, out: &mut Outbox) {
         for slot in self.all_slots() {
             if self.get(slot).is_some() && self.update_leader_acks(slot, out) {
                 self.commit(now, slot, out);

@@ -539,6 +539,8 @@ impl Pusher<'_> {
             Some(offset) if offset > partition.store.log().high_watermark() => {
                 self.0.commit(now, slot, out);
             }
+            // Without a lease, `acks=1` waits for the followers even while too few are in sync to commit.
+            Some(_) if partition.waiters.has_leader_acks() => self.0.commit(now, slot, out),
             Some(_) => {}
             None => push.end(slot, &|cursor| cursor.link == id),
         }
