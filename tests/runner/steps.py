@@ -337,6 +337,10 @@ def systems(level: Level, against_kafka: bool) -> Iterator[Step]:
     yield suite("cluster/differential-short", CI, LIGHT, "java python nftables",
                 f"{differential}/run --short --broker millstream --jobs 2")
     yield Step("cluster/differential-verdict", f"{UNITTEST} {differential}", CI)
+    # 0.1.6 has the planted faults. Once there is a later release, it is among the `older-releases`.
+    yield suite("programs/short", CI, BUSY, "go java python previous-release", "tests/programs/run --planted")
+    yield suite("programs/all", FULL, WHOLE, "go java python", "tests/programs/run --seeds 200")
+    yield Step("programs/verdict", "tests/launch unittest tests.programs.test_verdict", CI, ("setup/python",))
     yield suite("cluster/sick", CI, HEAVY, "python xfs", f"tests/cluster/sick --rounds {size(5, 100)}")
     rounds = size("2 --only freeze", 100)
     yield suite("cluster/sick-ext4", CI, HEAVY, "python", f"tests/cluster/sick --file-system ext4 --rounds {rounds}")

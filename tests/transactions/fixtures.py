@@ -64,9 +64,9 @@ def txns(cluster: Cluster, *arguments: str) -> list[dict[str, Any]]:
     return rows
 
 
-def java_program(main: str, *arguments: str, jars: str = "jars", options: tuple[str, ...] = ()) -> list[str]:
-    """The command line of a program in java/, which is compiled on first use."""
-    sources = HERE / "java"
+def java_program(main: str, *arguments: str, jars: str = "jars", options: tuple[str, ...] = (),
+                 sources: Path = HERE / "java") -> list[str]:
+    """The command line of a program in `sources`, which is compiled on first use."""
     digest = hashlib.sha256(b"".join(path.read_bytes() for path in sorted(sources.iterdir()))).hexdigest()[:16]
     classes = CACHE / "transaction-classes" / f"{main}-{digest}"
     if not classes.exists():
