@@ -4,8 +4,7 @@ use crate::client::Connect;
 use crate::failure::Failure;
 use crate::output::{Out, counted, seconds};
 use clap::Args;
-use millstream_doctor::internal::{Report, examine};
-use millstream_doctor::{Options, Severity};
+use millstream_doctor::{Options, Report, Severity, examine};
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -71,7 +70,8 @@ fn show(report: &Report, out: &mut Out) -> Result<(), Failure> {
     for finding in &report.findings {
         let severity = match finding.severity {
             Severity::Critical => "CRITICAL",
-            Severity::Warning => "WARNING",
+            Severity::Degraded | Severity::Warning => "WARNING",
+            Severity::Note => "NOTE",
         };
         show_entry(
             out,

@@ -1,66 +1,16 @@
-//! Findings with their precise kind. The released [`crate::Finding`] and [`crate::Report`] cannot gain a field, so they
-//! are made from the types here, which the command line and the console serialize.
+//! A finding, and how each tool presents it.
 
-use crate::report::{Check, Setting, Severity, Skipped};
-use crate::rules::Kind;
+use crate::report::{Check, Setting, Severity};
+use crate::rules::{Kind, Tool};
 use crate::text::first_few;
-use millstream_client::internal::StallCause;
 use serde::Serialize;
-
-/// What the doctor found. Its strings contain clients' text, such as group ids.
-#[derive(Clone, Debug, Serialize)]
-pub struct Report {
-    /// The cluster.
-    pub cluster_id: String,
-    /// The number of live brokers.
-    pub brokers: usize,
-    /// The number of topics that the user may describe.
-    pub topics: usize,
-    /// The number of groups that the user may list.
-    pub groups: usize,
-    /// How long offsets were sampled.
-    pub interval_ms: u64,
-    /// Critical findings first.
-    pub findings: Vec<Finding>,
-    /// What is worth knowing, and does not count as a finding.
-    pub notes: Vec<Note>,
-    /// Checks that were not made, or not in full.
-    pub skipped: Vec<Skipped>,
-}
-
-impl Report {
-    pub(crate) fn released(self) -> crate::Report {
-        crate::Report {
-            cluster_id: self.cluster_id,
-            brokers: self.brokers,
-            topics: self.topics,
-            groups: self.groups,
-            interval_ms: self.interval_ms,
-            findings: self.findings.into_iter().map(Finding::released).collect(),
-            skipped: self.skipped,
-        }
-    }
-}
-
-/// The stalls or the waits of one cause in the last hour.
-#[derive(Clone, Debug, Serialize)]
-pub struct Note {
-    /// `stalls` or `waits`.
-    pub(crate) kind: &'static str,
-    pub(crate) cause: StallCause,
-    pub(crate) brokers: Vec<i32>,
-    /// One sentence.
-    pub problem: String,
-    /// Observed facts.
-    pub evidence: Vec<String>,
-    /// What to do.
-    pub fix: &'static str,
-}
+use serde_json::{Value, json};
 
 /// A mistake, its evidence and its remedy.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
-    pub(crate) check: Check,
+    /// Its general category.
+    pub check: Check,
     pub(crate) kind: Kind,
     /// How urgent it is.
     pub severity: Severity,
@@ -74,6 +24,10 @@ pub struct Finding {
     pub fix: String,
     /// The settings that `fix` is about.
     pub settings: Vec<Setting>,
+    #[serde(skip)]
+    summary: Option<String>,
+    #[serde(skip)]
+    details: Option<Value>,
 }
 
 impl Finding {
@@ -90,6 +44,8 @@ impl Finding {
             evidence: Vec::new(),
             fix: String::new(),
             settings: Vec::new(),
+            summary: None,
+            details: None,
         }
     }
 
@@ -121,16 +77,54 @@ impl Finding {
         self
     }
 
-    pub(crate) fn released(self) -> crate::Finding {
-        crate::Finding {
-            check: self.check,
-            severity: self.severity,
-            resource: self.resource,
-            name: self.name,
-            problem: self.problem,
-            evidence: self.evidence,
-            fix: self.fix,
-            settings: self.settings,
+    /// A finding that one clause in lower case states in full, such as `broker 3 is down`.
+    pub(crate) fn stating(kind: Kind, name: &str, clause: String) -> Finding {
+        let mut problem = format!("{clause}.");
+        if let Some(initial) = problem.get_mut(..1) {
+            initial.make_ascii_uppercase();
         }
+        Finding::new(kind, name, problem).summarized(clause)
+    }
+
+    /// Sets the text of [`Finding::summary`].
+    pub(crate) fn summarized(mut self, summary: String) -> Finding {
+        self.summary = Some(summary);
+        self
+    }
+
+    /// Sets the members of [`Finding::details`].
+    pub(crate) fn detailed(mut self, details: Value) -> Finding {
+        self.details = Some(details);
+        self
+    }
+
+    /// The name of its kind in this tool's output.
+    pub fn kind_in(&self, tool: Tool) -> Option<&'static str> {
+        self.kind.name_in(tool)
+    }
+
+    /// The finding on one line. By default that is the problem, the first fact and the remedy.
+    pub fn summary(&self) -> String {
+        self.summary.clone().unwrap_or_else(|| {
+            let mut line = self.problem.trim_end_matches('.').to_owned();
+            if let Some(initial) = line.get_mut(..1) {
+                initial.make_ascii_lowercase();
+            }
+            if let Some(fact) = self.evidence.first() {
+                line += &format!(" ({fact})");
+            }
+            format!("{line}. {}", self.fix)
+        })
+    }
+
+    /// An object with the facts for programs. By default it has the evidence.
+    pub fn details(&self) -> Value {
+        (self.details.clone()).unwrap_or_else(|| json!({"evidence": self.evidence}))
+    }
+
+    /// How many partitions its details list.
+    pub fn partition_count(&self) -> usize {
+        let listed = (self.details.as_ref()).and_then(|it| it["partitions"].as_array());
+        listed.map_or(0, Vec::len)
     }
 }

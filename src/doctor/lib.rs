@@ -1,8 +1,9 @@
-//! Finds common mistakes in a cluster and its clients, for `millstream doctor` and the console.
+//! Finds what is wrong with a cluster and its clients, for `millstream doctor`, `cluster health` and the console.
 //!
-//! `collect` watches the cluster for an interval and produces an `Observation`; `rules` are pure functions of it. Most
-//! facts come from Kafka's APIs, and the rest from Millstream's diagnostics. A check whose facts are missing is listed in
-//! [`Report::skipped`], so that the absence of a finding means something.
+//! `rules` are pure functions of an `Observation`, and each [`Tool`] shows a selection of their findings. [`examine`] watches
+//! the cluster for an interval, and a [`Status`] is the cluster at one moment. Most facts come from Kafka's APIs, and the rest
+//! from Millstream's diagnostics. A check whose facts are missing is listed in [`Report::skipped`], so that the absence of a
+//! finding means something.
 
 mod collect;
 mod finding;
@@ -14,11 +15,16 @@ mod maintenance;
 mod mistakes;
 mod observation;
 mod open_transaction;
+mod quorum;
 mod report;
 mod rules;
+mod status;
 mod text;
 
-pub use report::{Check, Finding, Report, Setting, Severity, Skipped};
+pub use finding::Finding;
+pub use report::{Check, Note, Report, Setting, Severity, Skipped};
+pub use rules::Tool;
+pub use status::Status;
 
 use millstream_client::admin::Admin;
 use std::time::Duration;
@@ -43,22 +49,27 @@ impl Default for Options {
 
 /// Examines the cluster. It blocks for the interval, and changes nothing.
 ///
-/// # Errors
-/// If no broker answers with the cluster's metadata.
-pub fn examine(admin: &mut Admin, options: &Options) -> millstream_client::Result<Report> {
-    internal::examine(admin, None, options).map(finding::Report::released)
-}
-
-/// [`examine`] on the machine of broker `node`, which is reached through `direct`. Its advertised address may be a port
+/// On a broker's machine, `local` is that broker and a client that reaches it directly. Its advertised address may be a port
 /// mapping that works only from outside.
 ///
 /// # Errors
 /// If no broker answers with the cluster's metadata.
-pub fn examine_from_broker(
+pub fn examine(
     admin: &mut Admin,
-    node: i32,
-    direct: Admin,
+    local: Option<(i32, Admin)>,
     options: &Options,
 ) -> millstream_client::Result<Report> {
-    internal::examine(admin, Some((node, direct)), options).map(finding::Report::released)
+    let (observation, skipped) = collect::observe(admin, local, options)?;
+    let mut findings = rules::findings(&observation, Tool::Doctor);
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    Ok(Report {
+        cluster_id: observation.cluster_id.clone(),
+        brokers: observation.brokers.len(),
+        topics: observation.topics.len(),
+        groups: observation.groups.len() + observation.share_groups.len(),
+        interval_ms: (observation.seconds() * 1e3) as u64,
+        findings,
+        notes: rules::notes(&observation),
+        skipped,
+    })
 }

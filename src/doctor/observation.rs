@@ -1,9 +1,12 @@
-//! The facts that the rules judge: a cluster over an interval.
+//! The facts that the rules judge: a cluster over an interval, or at one moment.
 
 use crate::history::CauseTotal;
+use crate::open_transaction::OpenTransaction;
+use crate::quorum::QuorumState;
+use millstream_client::Error;
 use millstream_client::diagnostics::Diagnostics;
 use millstream_client::internal::{
-    GroupKind, Health, RemoteHealth, ShareOffset, SharePartitionWindow,
+    GroupKind, Health, Marks, RemoteHealth, ShareOffset, SharePartitionWindow, Snapshot, present,
 };
 use millstream_mirror::MirrorStatus;
 use std::collections::BTreeMap;
@@ -18,35 +21,31 @@ pub(crate) struct Observation {
     pub(crate) now_ms: i64,
     /// When each sample of offsets was taken, in seconds from the first.
     pub(crate) samples: Vec<f64>,
+    /// At the end of the interval.
+    pub(crate) snapshot: Snapshot,
+    /// All brokers, including the fenced ones where the cluster lists them.
+    pub(crate) registered: Vec<i32>,
+    /// Those that were unfenced at the start of the interval.
     pub(crate) brokers: BTreeMap<i32, Broker>,
     pub(crate) topics: BTreeMap<String, Topic>,
     pub(crate) groups: BTreeMap<String, Group>,
     pub(crate) share_groups: BTreeMap<String, ShareGroup>,
-    /// The transactions at which a last stable offset stood for the whole interval.
-    pub(crate) blockers: Vec<Blocker>,
-    /// The error of DescribeQuorum, if it shows that no controller is active.
-    pub(crate) quorum_failure: Option<String>,
-    /// `None` if the cluster's settings cannot be read.
-    pub(crate) marks: Option<Marks>,
+    /// Transactions that were open for the whole interval, by partition and start offset.
+    pub(crate) blockers: Vec<OpenTransaction>,
+    /// `None` if it could not be observed.
+    pub(crate) quorum: Option<QuorumState>,
     /// At the end of the interval.
     pub(crate) mirrors: Vec<MirrorStatus>,
-}
-
-/// The brokers that an operator is draining.
-#[derive(Default)]
-pub(crate) struct Marks {
-    pub(crate) maintenance: Vec<i32>,
-    pub(crate) decommission: Vec<i32>,
+    /// See [`crate::Status::to_drain`].
+    pub(crate) to_drain: Option<i32>,
 }
 
 #[derive(Default)]
 pub(crate) struct Broker {
-    /// As advertised to the doctor.
+    /// As advertised to the tool.
     pub(crate) address: String,
-    /// Why the doctor cannot reach the broker there.
-    pub(crate) unreachable: Option<String>,
-    /// The connection was accepted there, and then closed.
-    pub(crate) has_closed: bool,
+    /// Why the tool cannot reach the broker there.
+    pub(crate) failure: Option<Error>,
     /// At the start and at the end of the interval.
     pub(crate) diagnostics: Option<[Diagnostics; 2]>,
     pub(crate) page_cache_bytes: Option<u64>,
@@ -98,8 +97,6 @@ pub(crate) struct Partition {
     pub(crate) replicas: Vec<i32>,
     /// The replicas that were out of sync at both ends of the interval.
     pub(crate) out_of_sync: Vec<i32>,
-    /// Whether, at its end, all replicas outside the ISR were being added to unfenced brokers.
-    pub(crate) is_only_copying: bool,
     /// Whether it had no leader at both ends of the interval.
     pub(crate) is_offline: bool,
     /// Whether its leader or its replicas changed during the interval.
@@ -148,28 +145,15 @@ pub(crate) struct ShareGroup {
     pub(crate) offsets: [BTreeMap<TopicPartition, ShareOffset>; 2],
 }
 
-/// The open transaction at a partition's last stable offset.
-pub(crate) struct Blocker {
-    pub(crate) partition: TopicPartition,
-    pub(crate) offset: i64,
-    pub(crate) producer_id: i64,
-    /// The timestamp of the producer's last record there.
-    pub(crate) last_written_ms: i64,
-    /// `None` if no coordinator lists it.
-    pub(crate) transaction: Option<Transaction>,
-}
-
-#[derive(Clone)]
-pub(crate) struct Transaction {
-    pub(crate) id: String,
-    pub(crate) started_ms: i64,
-    pub(crate) timeout_ms: i32,
-}
-
 impl Observation {
     /// The length of the interval.
     pub(crate) fn seconds(&self) -> f64 {
         self.samples.last().copied().unwrap_or(0.0)
+    }
+
+    /// The brokers that an operator is draining. `None` if the cluster's settings cannot be read.
+    pub(crate) fn marks(&self) -> Option<&Marks> {
+        present(self.snapshot.marks.as_ref())
     }
 
     pub(crate) fn has_tiered_topics(&self) -> bool {
@@ -199,6 +183,13 @@ impl Observation {
     pub(crate) fn diagnostics(&self) -> impl Iterator<Item = &Diagnostics> {
         let brokers = self.brokers.values();
         brokers.filter_map(|broker| Some(&broker.diagnostics.as_ref()?[1]))
+    }
+}
+
+impl Broker {
+    /// Whether it has accepted the connection, and then closed it.
+    pub(crate) fn has_closed(&self) -> bool {
+        matches!(self.failure, Some(Error::Closed { .. }))
     }
 }
 

@@ -1,5 +1,7 @@
 //! The result of an examination.
 
+use crate::finding::Finding;
+use millstream_client::internal::StallCause;
 use serde::Serialize;
 
 /// What the doctor found. Its strings contain clients' text, such as group ids.
@@ -17,29 +19,25 @@ pub struct Report {
     pub interval_ms: u64,
     /// Critical findings first.
     pub findings: Vec<Finding>,
+    /// What is worth knowing, and does not count as a finding.
+    pub notes: Vec<Note>,
     /// Checks that were not made, or not in full.
     pub skipped: Vec<Skipped>,
 }
 
-/// A mistake, its evidence and its remedy.
+/// The stalls or the waits of one cause in the last hour.
 #[derive(Clone, Debug, Serialize)]
-pub struct Finding {
-    /// The check that found it.
-    pub check: Check,
-    /// How urgent it is.
-    pub severity: Severity,
-    /// The kind of `name`: `group`, `topic`, `broker`, `client`, `transaction` or `cluster`.
-    pub resource: &'static str,
-    /// The resource that has the problem.
-    pub name: String,
+pub struct Note {
+    /// `stalls` or `waits`.
+    pub(crate) kind: &'static str,
+    pub(crate) cause: StallCause,
+    pub(crate) brokers: Vec<i32>,
     /// One sentence.
     pub problem: String,
     /// Observed facts.
     pub evidence: Vec<String>,
     /// What to do.
-    pub fix: String,
-    /// The settings that `fix` is about.
-    pub settings: Vec<Setting>,
+    pub fix: &'static str,
 }
 
 /// A configuration property.
@@ -66,15 +64,26 @@ pub struct Skipped {
 pub enum Severity {
     /// Records are being lost or rejected, or clients cannot work.
     Critical,
+    /// Clients work, but a part of the cluster does not. `doctor` calls it a warning.
+    #[serde(rename = "warning")]
+    Degraded,
     /// Performance or safety is at risk.
     Warning,
+    /// A state that an operator has asked for, or that costs no redundancy.
+    Note,
+}
+
+impl Severity {
+    /// Whether a finding of this severity makes the cluster unhealthy.
+    pub fn is_unhealthy(self) -> bool {
+        self <= Severity::Degraded
+    }
 }
 
 macro_rules! checks {
     ($($variant:ident $name:literal $title:literal;)*) => {
         /// A kind of mistake.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
-        #[non_exhaustive]
         pub enum Check {
             $(#[doc = $title] #[serde(rename = $name)] $variant,)*
         }
@@ -111,7 +120,7 @@ checks! {
     SmallBatches "small_batches" "Tiny batches";
     OversizedRecords "oversized_records" "Records too large";
     WeakReplication "weak_replication" "Replication that does not protect";
-    UnavailableReplicas "unavailable_replicas" "Offline or under-replicated partitions";
+    UnavailableReplicas "unavailable_replicas" "Unavailable brokers, disks or partitions";
     AdvertisedAddress "advertised_address" "Unreachable advertised address";
     BlockingTransaction "blocking_transaction" "Transaction that holds back consumers";
 }

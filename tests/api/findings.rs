@@ -1,5 +1,7 @@
 //! What `doctor` and `cluster health` say of a bad state. The tests that bring such a state about use it.
 
+mod agreement;
+
 use crate::broker::Broker;
 use crate::members::until;
 use crate::tiers_command::run;

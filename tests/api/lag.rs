@@ -88,7 +88,7 @@ fn assert_agrees(
     }
 }
 
-fn document(broker: &Broker, arguments: &str) -> Value {
+pub fn document(broker: &Broker, arguments: &str) -> Value {
     let ran = run_at(broker, &Vec::from_iter(arguments.split(' ')), b"");
     serde_json::from_str(&ran.out).unwrap_or_else(|_| panic!("{}", ran.err))
 }
@@ -128,7 +128,7 @@ fn scraped(broker: &Broker) -> BTreeMap<i64, (Option<i64>, Option<f64>)> {
     lags
 }
 
-fn console(broker: &Broker, name: &str, body: &Value) -> Value {
+pub fn console(broker: &Broker, name: &str, body: &Value) -> Value {
     let (token, body) = (console_token(broker), body.to_string());
     let request = format!(
         "POST /console/api/{name} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nX-Millstream-Session: {token}\r\n\

@@ -220,7 +220,7 @@ describe("three brokers", () => {
     await broker.cli(["topics", "create", "skewed", "--replica-assignment", Array(60).fill("1:2:3").join(",")]);
     await tab.open("cluster");
     await equalSoon(state, ["Unbalanced"]);
-    assert.match(await page.locator("[data-key=imbalances]").textContent(), /leaders.*62.*balanc/i);
+    assert.match(await page.locator("[data-key=findings]").textContent(), /leaders.*62.*balanc/i);
     await tab.shoot("unbalanced");
   });
 

@@ -33,13 +33,13 @@ async function assertRejected(verb, message) {
   await page.locator("dialog [role=alert]", { hasText: message }).waitFor();
 }
 
-/** Writes one record of a transaction that no coordinator knows, with a Produce request of version 3. */
+/** Writes one day-old record of a transaction that no coordinator knows, with a Produce request of version 3. */
 async function leaveTransaction(topic, producerId) {
   const int = (size, value) => Buffer.from(BigInt.asUintN(8 * size, BigInt(value)).toString(16).padStart(2 * size, "0"), "hex");
   const text = (value) => Buffer.concat([int(2, value.length), Buffer.from(value)]);
   const sized = (...parts) => Buffer.concat([int(4, Buffer.concat(parts).length), ...parts]);
   const record = Buffer.from([14, 0, 0, 0, 1, 2, "x".charCodeAt(0), 0]);
-  const checked = Buffer.concat([int(2, 0x10), int(4, 0), int(8, Date.now()), int(8, Date.now()), int(8, producerId), int(2, 0), int(4, 0), int(4, 1), record]);
+  const checked = Buffer.concat([int(2, 0x10), int(4, 0), int(8, START_MS), int(8, START_MS), int(8, producerId), int(2, 0), int(4, 0), int(4, 1), record]);
   const crc = ~checked.reduce((sum, byte) => sequence(8, Number).reduce((bits) => (bits >>> 1) ^ (bits & 1 ? 0x82f63b78 : 0), sum ^ byte), -1);
   const batch = sized(int(8, 0), sized(int(4, -1), int(1, 2), int(4, crc), checked));
   const [host, port] = broker.address.split(":");
@@ -149,8 +149,19 @@ test("a shorter retention is shown in words, with the records that it deletes", 
   await equalSoon(retention, "7");
 });
 
-test("a hanging transaction is listed, and its record is marked once it is aborted", async () => {
+test("a hanging transaction shows on the pages that it affects, and its record is marked once it is aborted", async () => {
+  const shown = async (hash) => {
+    await tab.open(hash);
+    return [await page.locator(".page-header .badge").textContent(), await page.locator("[data-key=findings] b").allTextContents()];
+  };
   await leaveTransaction("blocked", 900);
+  await broker.cli("groups reset held --topic blocked --to-offset 0 --execute");
+  await broker.cli("groups reset elsewhere --topic odd --to-offset 0 --execute");
+  const problem = "A transaction of producer 900 hangs, and holds back read_committed consumers.";
+  assert.ok((await broker.json("doctor -i 1")).findings.some((finding) => finding.problem === problem));
+  assert.deepEqual(await shown("cluster"), ["Hanging transaction", [problem]]);
+  assert.deepEqual(await shown("groups/elsewhere"), ["Empty", []]);
+  assert.deepEqual(await shown("groups/held"), ["Empty", [problem]]);
   await tab.open("transactions");
   const [row] = await tab.rows("Hanging transactions");
   assert.deepEqual([row.Topic, row["Start offset"], row.State, row["Producer id"]], ["blocked", "0", "Hanging", "900"]);
@@ -159,6 +170,8 @@ test("a hanging transaction is listed, and its record is marked once it is abort
     await tab.open("topics/blocked");
     assert.deepEqual(await values(), ["aborted x"]);
   });
+  await equalSoon(() => shown("cluster"), ["Healthy", []]);
+  assert.deepEqual(await shown("groups/held"), ["Empty", []]);
 });
 
 test("names that cannot match are refused, and a user's link lists only the ACLs that affect it", async () => {

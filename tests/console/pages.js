@@ -107,7 +107,12 @@ test("an open transaction holds the last stable offset back", async () => {
 async function compareCluster() {
   const expected = await broker.json("cluster");
   const figures = await Promise.all(["Partitions", "Under-replicated", "Below min ISR", "Offline"].map(tab.figure));
-  assert.deepEqual(figures.map(number), [expected.partitions, expected.under_replicated, expected.under_min_in_sync, expected.offline]);
+  const { reasons } = await broker.json("cluster health");
+  const counts = ["under_replicated", "under_min_in_sync", "offline"].map((kind) => reasons.find((it) => it.kind === kind)?.partitions.length ?? 0);
+  assert.deepEqual(figures.map(number), [expected.partitions, ...counts]);
+  const states = (await tab.rows("Unhealthy partitions")).map((row) => row.State).join();
+  const listed = (state) => [...states.matchAll(new RegExp(`(\\d+) ${state}`, "g"))].reduce((sum, [, count]) => sum + Number(count), 0);
+  assert.deepEqual(["under-replicated", "below min ISR", "offline"].map(listed), counts);
   assert.deepEqual(
     (await tab.rows("Brokers")).map((row) => [number(row.Broker), row.Address, row.State.includes("fenced"), ...[row.Leaders, row.Replicas, row["Out of sync"]].map(number)]),
     expected.brokers.map((row) => [row.id, `${row.host}:${row.port}`, row.fenced, row.leads, row.replicas, row.out_of_sync]));
@@ -605,6 +610,7 @@ test("a follower that hangs shows its lag, and its events are called missing", a
 });
 
 test("a broker that is down", async () => {
+  await broker.cli("topics create strict -p 2 -r 3 -c min.insync.replicas=3");
   await tab.open("cluster");
   await equalSoon(() => tab.figure("Under-replicated"), "0");
   await tab.shoot("cluster");
@@ -615,6 +621,9 @@ test("a broker that is down", async () => {
   assert.match(unhealthy[0].State, /offline/);
   assert.deepEqual(unhealthy.slice(-2).map((row) => row.Topic).sort(), ["__consumer_offsetsinternal", "__transaction_stateinternal"]);
   assert.deepEqual(Object.values(unhealthy.find((row) => row.Topic === "orders")), ["orders", "3 under-replicated", "0–2", "3"]);
+  assert.equal(await tab.figure("Below min ISR"), "2");
+  assert.equal(await page.locator(".page-header .badge").textContent(), "Partitions offline");
+  assert.match(await page.locator("[data-key=findings]").textContent(), /2 partitions are below min.insync.replicas.*Broker 3 is down/);
   await page.getByText("The events of node 3 may be missing").waitFor();
   await tab.shoot("down-cluster");
   await tab.open("cluster/3");

@@ -1,9 +1,8 @@
 //! `cluster check --stop N`: whether nodes can be stopped without making anything unavailable.
 
 use super::moving::REASSIGNMENTS;
-use super::quorum::{self, majority};
+use super::quorum;
 use super::rejoin::{self, Outlook};
-use super::selection::name_partitions;
 use crate::client::{Client, Connect, Part, required};
 use crate::failure::{Failure, warn};
 use crate::output::{Out, counted, list, plural};
@@ -11,6 +10,7 @@ use clap::Args;
 use millstream::config::Address;
 use millstream::wire::DescribeClusterBroker;
 use millstream_client::internal::{MIN_ISR, PartitionState, in_parallel, present};
+use millstream_doctor::internal::{majority, name_partitions};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -180,17 +180,6 @@ impl Check {
 
 /// The unfenced brokers that respond. One that has crashed stays in its ISRs until its session expires.
 pub(crate) fn live_brokers(connect: &Connect, brokers: &[DescribeClusterBroker<'_>]) -> Vec<i32> {
-    let probes = probe_brokers(connect, brokers).into_iter();
-    probes
-        .filter_map(|(id, probe)| probe.ok().map(|()| id))
-        .collect()
-}
-
-/// Connects to each unfenced broker.
-pub(super) fn probe_brokers(
-    connect: &Connect,
-    brokers: &[DescribeClusterBroker<'_>],
-) -> Vec<(i32, Result<(), Failure>)> {
     let connect = connect.with_timeout_max(PROBE_TIMEOUT);
     let unfenced: Vec<_> = brokers.iter().filter(|broker| !broker.is_fenced).collect();
     let probes = in_parallel(&unfenced, |broker| {
@@ -198,10 +187,8 @@ pub(super) fn probe_brokers(
             host: broker.host.to_string(),
             port: u16::try_from(broker.port).ok()?,
         };
-        Some((
-            broker.broker_id,
-            connect.open(&address.to_string()).map(drop),
-        ))
+        connect.open(&address.to_string()).ok()?;
+        Some(broker.broker_id)
     });
     probes.into_iter().flatten().collect()
 }

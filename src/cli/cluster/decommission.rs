@@ -3,7 +3,6 @@
 //! Each step of a decommission is skipped if it is done, and the mark is cleared last, so the command can be repeated.
 
 use super::balance::{PAUSE, Progress, describe, retry, set_defaults, settled};
-use super::health::TWO_VOTERS;
 use super::moving::warn_of_awaited_replicas;
 use super::{quorum, voters};
 use crate::client::{Client, Connect, To, accepted, resource};
@@ -14,6 +13,7 @@ use millstream::sorted::SortedSet;
 use millstream::wire::ErrorCode;
 use millstream_client::clock::now_ns;
 use millstream_client::internal::{BalancerStatus, ConfigChange, DECOMMISSION, MAINTENANCE};
+use millstream_doctor::internal::TWO_VOTERS;
 use serde_json::json;
 use std::thread::sleep;
 

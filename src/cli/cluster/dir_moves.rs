@@ -4,7 +4,7 @@
 //! meanwhile, so the command keeps no state.
 
 use super::log_dirs::symptoms;
-use super::selection::{Selection, name_partitions};
+use super::selection::Selection;
 use crate::client::{Client, Connect, Deadline, Part, To, accepted, group_by};
 use crate::failure::Failure;
 use crate::output::{Out, Table, counted};
@@ -17,6 +17,7 @@ use millstream::wire::{
     AlterReplicaLogDirsResponse, ErrorCode,
 };
 use millstream_client::internal::LogDir;
+use millstream_doctor::internal::name_partitions;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::path::Path;

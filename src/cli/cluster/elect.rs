@@ -1,6 +1,6 @@
 //! `cluster elect`: preferred and unclean leader elections (KIP-183, KIP-460).
 
-use super::selection::{Selection, name_partitions};
+use super::selection::Selection;
 use crate::client::{Client, Connect, Part, To, TopicState, group_by};
 use crate::failure::Failure;
 use crate::output::{Out, Table, counted};
@@ -9,6 +9,7 @@ use millstream::sorted::SortedMap;
 use millstream::types::NodeId;
 use millstream::wire::{ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic, ErrorCode};
 use millstream_client::internal::PartitionState;
+use millstream_doctor::internal::name_partitions;
 use serde_json::{Value, json};
 
 /// The partitions of one request. A controller decides a request in one batch of records, whose size is limited.

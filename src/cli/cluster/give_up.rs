@@ -3,7 +3,6 @@
 //! The consent is a dynamic setting of the broker that names the directories. It is removed afterwards, so that it does not
 //! apply to a disk that returns and goes missing again.
 
-use super::selection::name_partitions;
 use crate::client::{Client, Connect, Deadline, Part, To, accepted, resource};
 use crate::failure::Failure;
 use crate::output::{Out, counted};
@@ -12,6 +11,7 @@ use millstream::types::NodeId;
 use millstream_client::internal::{
     ConfigChange, LOST_DIRECTORY_IDS, OfflineReason, OfflineReplica,
 };
+use millstream_doctor::internal::name_partitions;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

@@ -4,14 +4,14 @@
 //! would store such a setting and ignore it, but they refuse APPEND and SUBTRACT for a name that they do not know as a
 //! list. So it is only ever changed by those operations, and their success shows that the active controller obeys it.
 
-use super::health::{Verdict, impatient_client, nodes_are};
-use super::selection::name_partitions;
+use super::health::{impatient_client, observe};
 use crate::client::{Client, Connect, Deadline, Snapshot, To, accepted, required, resource};
 use crate::failure::Failure;
 use crate::output::{Out, Table, list, plural};
 use clap::{Args, Subcommand};
 use millstream_client::internal::{ConfigChange, MAINTENANCE, Marks};
-use millstream_doctor::internal::Led;
+use millstream_doctor::internal::{Led, name_partitions, nodes_are};
+use millstream_doctor::{Finding, Tool};
 use serde_json::{Value, json};
 use std::thread::sleep;
 use std::time::Duration;
@@ -172,11 +172,14 @@ fn expect_alone(id: i32, mut in_maintenance: Vec<i32>) -> Result<(), Failure> {
 }
 
 fn expect_healthy(connect: &Connect, id: i32) -> Result<(), Failure> {
-    let reasons = Verdict::examine(&mut impatient_client(connect), Some(id))?.reasons;
+    let mut status = observe(&mut impatient_client(connect))?;
+    status.to_drain = Some(id);
+    let mut reasons = status.findings(Tool::Maintenance);
+    reasons.retain(|it| it.severity.is_unhealthy());
     if reasons.is_empty() {
         return Ok(());
     }
-    let messages: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
+    let messages = Vec::from_iter(reasons.iter().map(Finding::summary));
     let why = format!("the cluster is not healthy: {}", messages.join("; "));
     Err(Failure::not_safe(why)
         .advise("wait with `millstream cluster health --wait`, or use --force"))

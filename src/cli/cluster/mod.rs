@@ -113,6 +113,7 @@ impl Cluster {
 fn describe(connect: &Connect) -> Result<(), Failure> {
     let mut client = Client::new(connect);
     let response = client.cluster()?;
+    let controller = quorum::controller(&mut client, &response);
     let mut out = Out::new(connect.json);
     if out.json {
         let brokers: Vec<Value> = response
@@ -130,7 +131,7 @@ fn describe(connect: &Connect) -> Result<(), Failure> {
             .collect();
         out.document(&json!({
             "cluster_id": response.cluster_id,
-            "controller": response.controller_id,
+            "controller": controller,
             "brokers": brokers,
         }))?;
         return out.flush();
@@ -142,7 +143,7 @@ fn describe(connect: &Connect) -> Result<(), Failure> {
         if broker.is_fenced {
             state.push("fenced");
         }
-        if broker.broker_id == response.controller_id {
+        if broker.broker_id == controller {
             state.push("controller");
         }
         table.row([

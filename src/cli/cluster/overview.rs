@@ -4,12 +4,11 @@ use super::lag::{Lag, Lags};
 use super::{maintenance, quorum};
 use crate::client::{Client, Connect, Snapshot, required};
 use crate::failure::{Failure, warn};
-use crate::output::{Out, Table, list, plural, seconds};
+use crate::output::{Out, Table, known, list, plural, seconds};
 use millstream::types::NodeId;
 use millstream::wire::DescribeClusterBroker;
-use millstream_client::internal::{
-    Availability, Degraded, MIN_ISR, ReplicaCounts, address, group_by_topic, present,
-};
+use millstream_client::internal::{Degraded, MIN_ISR, ReplicaCounts, address, group_by_topic};
+use millstream_doctor::internal::{degraded_document, degraded_state, eligible_leaders};
 use serde_json::{Value, json};
 
 /// The most degraded partitions of one topic that the table lists; JSON has all.
@@ -23,7 +22,7 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
     let lags = Lags::of(&mut client, &mut snapshot)?;
     load_degraded(&mut client, &mut snapshot)?;
     snapshot.load_new_replicas(&mut client);
-    let controller = quorum::leader(&mut client).unwrap_or(response.controller_id);
+    let controller = quorum::controller(&mut client, &response);
     // It takes DescribeConfigs on the cluster, which the rest of the overview does not.
     let has_marks = maintenance::load_marks(&mut client, &mut snapshot).is_ok();
     let counts = snapshot.replica_counts();
@@ -65,8 +64,9 @@ pub(super) fn run(connect: &Connect) -> Result<(), Failure> {
         return out.flush();
     }
     out.line(format!(
-        "cluster {}: controller {controller}, {partitions} {}, {under_replicated} under-replicated, {offline} offline",
+        "cluster {}: controller {}, {partitions} {}, {under_replicated} under-replicated, {offline} offline",
         response.cluster_id,
+        known(controller.into()),
         plural(partitions as u64, "partition"),
     ))?;
     let table = Table::of(&brokers)
@@ -113,12 +113,23 @@ fn degraded_table(snapshot: &Snapshot, mut degraded: Vec<Degraded<'_>>) -> Table
                 list(&partition.replicas),
                 list(&partition.in_sync),
                 list(&eligible_leaders(snapshot, it).unwrap_or_default()),
-                state(it).to_owned(),
+                degraded_state(it).to_owned(),
             ]);
         }
         for alike in others.chunk_by(|a, b| a.availability() == b.availability()) {
             let more = format!("{} more", alike.len());
-            table.row([&*group.topic, &more, "", "", "", "", state(&alike[0])].map(str::to_owned));
+            table.row(
+                [
+                    &*group.topic,
+                    &more,
+                    "",
+                    "",
+                    "",
+                    "",
+                    degraded_state(&alike[0]),
+                ]
+                .map(str::to_owned),
+            );
         }
     }
     table
@@ -186,60 +197,4 @@ pub(super) fn load_degraded(client: &mut Client, snapshot: &mut Snapshot) -> Res
         "the eligible leaders",
     )
     .map(drop)
-}
-
-/// `None` if the broker does not report them.
-fn eligible_leaders(snapshot: &Snapshot, degraded: &Degraded<'_>) -> Option<Vec<i32>> {
-    let all = present(snapshot.eligible_leaders.as_ref())?.as_ref()?;
-    Some(all.get(&degraded.part()).cloned().unwrap_or_default())
-}
-
-fn state(degraded: &Degraded<'_>) -> &'static str {
-    match degraded.availability() {
-        Availability::Offline => "offline",
-        Availability::UnderMinIsr => "under min.insync.replicas",
-        Availability::UnderReplicated => "under-replicated",
-    }
-}
-
-pub(super) fn degraded_document(snapshot: &Snapshot, degraded: &Degraded<'_>) -> Value {
-    let partition = degraded.partition;
-    json!({
-        "topic": degraded.topic,
-        "partition": partition.index,
-        "leader": partition.leader.map(|it| it.0),
-        "replicas": partition.replicas,
-        "in_sync": partition.in_sync,
-        "eligible_leaders": eligible_leaders(snapshot, degraded),
-        "state": state(degraded),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use millstream::types::LeaderEpoch;
-    use millstream_client::internal::PartitionState;
-
-    #[test]
-    fn a_partitions_state_is_the_worst_that_is_so() {
-        let state = |leader: Option<i32>, in_sync: &[i32]| {
-            let partition = PartitionState {
-                index: 0,
-                leader: leader.map(NodeId),
-                leader_epoch: LeaderEpoch(0),
-                replicas: vec![1, 2, 3],
-                in_sync: in_sync.to_vec(),
-                offline: Vec::new(),
-            };
-            state(&Degraded {
-                topic: "orders",
-                partition: &partition,
-                min_isr: 2,
-            })
-        };
-        assert_eq!(state(None, &[]), "offline");
-        assert_eq!(state(Some(1), &[1]), "under min.insync.replicas");
-        assert_eq!(state(Some(1), &[1, 3]), "under-replicated");
-    }
 }

@@ -9,17 +9,10 @@ use crate::time;
 use millstream::config::Listener;
 use millstream::types::{NodeId, Timestamp};
 use millstream::wire::QuorumReplica;
-use millstream_client::internal::{self, Outcome, QUORUM_TIMEOUT, Quorum, QuorumHealth};
+use millstream_client::Error;
+use millstream_client::internal::{self, Cluster, Outcome, QUORUM_TIMEOUT, Quorum, QuorumHealth};
+use millstream_doctor::internal::{NO_CONTROLLER, OUTAGE_REMEDY};
 use serde_json::{Value, json};
-use std::time::Duration;
-
-/// How long a voter has to show that it is caught up. An idle follower of Apache Kafka fetches twice a second.
-const CATCH_UP_WAIT: Duration = Duration::from_secs(3);
-const CATCH_UP_POLL: Duration = Duration::from_millis(50);
-
-pub(super) const NO_CONTROLLER: &str = "no active controller answers";
-pub(super) const OUTAGE_REMEDY: &str = "start a majority of the voters on their own disks, or if too few of those are \
-    intact, run `millstream cluster recover`";
 
 /// The metadata quorum as its leader describes it.
 pub(super) fn describe(client: &mut Client) -> Result<Quorum, Failure> {
@@ -58,49 +51,9 @@ fn describe_or_explain(connect: &Connect) -> Result<Quorum, Failure> {
     }
 }
 
-/// The voters, apart from `except`, that have the leader's whole log at some moment after this call begins.
-///
-/// One description cannot tell: a voter that has just died still shows no lag.
+/// The voters, apart from `except`, that show that they have the leader's whole log.
 pub(super) fn caught_up_voters(client: &mut Client, except: &[i32]) -> Result<Vec<i32>, Failure> {
-    let deadline = Deadline::after(CATCH_UP_WAIT);
-    let mut quorum = describe(client)?;
-    let mut since = leader_time(&quorum);
-    loop {
-        let others = || { quorum.voters.iter() }.filter(|it| !except.contains(&it.replica_id));
-        let caught_up: Vec<i32> = others()
-            .filter(|voter| is_caught_up(&quorum, voter, since))
-            .map(|voter| voter.replica_id)
-            .collect();
-        if caught_up.len() == others().count() || deadline.left().is_none() {
-            return Ok(caught_up);
-        }
-        std::thread::sleep(CATCH_UP_POLL);
-        let next = describe(client)?;
-        if next.epoch != quorum.epoch {
-            // Another leader has another clock.
-            since = leader_time(&next);
-        }
-        quorum = next;
-    }
-}
-
-/// The leader's clock; `None` before DescribeQuorum v1, which added timestamps.
-fn leader_time(quorum: &Quorum) -> Option<i64> {
-    let leader = quorum.voter(quorum.leader);
-    let leader = leader.or_else(|| {
-        quorum
-            .observers
-            .iter()
-            .find(|it| it.replica_id == quorum.leader)
-    });
-    Some(leader?.last_caught_up_timestamp).filter(|time| *time >= 0)
-}
-
-fn is_caught_up(quorum: &Quorum, voter: &QuorumReplica, since: Option<i64>) -> bool {
-    match since {
-        Some(since) => voter.last_caught_up_timestamp >= since,
-        None => voter.log_end_offset >= quorum.high_watermark,
-    }
+    Ok(millstream_doctor::internal::caught_up_voters(|| describe(client), except)?.1)
 }
 
 /// The first controller listener of a node.
@@ -117,15 +70,13 @@ fn address(quorum: &Quorum, id: i32) -> Option<String> {
     Some(internal::address(&listener.host, listener.port.into()))
 }
 
-/// How many of `voters` must agree.
-pub(super) fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
-/// The active controller, if the cluster tells.
-pub(super) fn leader(client: &mut Client) -> Option<i32> {
-    let outcome = client.describe_quorum_within(QUORUM_TIMEOUT).ok()?;
-    Some(described(outcome).ok()?.leader).filter(|leader| *leader >= 0)
+/// The active controller, or -1 if the cluster does not tell. With a quorum, DescribeCluster names any broker instead.
+pub(super) fn controller(client: &mut Client, cluster: &Cluster) -> i32 {
+    match client.describe_quorum_within(QUORUM_TIMEOUT) {
+        Ok(outcome) => described(outcome).map_or(-1, |quorum| quorum.leader),
+        Err(Error::Unsupported(_)) => cluster.controller_id,
+        Err(_) => -1,
+    }
 }
 
 /// Shows the quorum.

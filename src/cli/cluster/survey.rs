@@ -26,6 +26,8 @@ type Partition<'a> = (&'a TopicState, &'a PartitionState);
 pub(crate) enum Patience {
     /// Until `--timeout` ends, or the cluster fences the broker.
     Full,
+    /// Until `--timeout` ends, on a new connection whose failure is reported as it is.
+    Probe,
     /// A tenth of `--timeout`, for offsets that are shown beside the metadata.
     Short,
     /// A thirtieth of `--timeout`, for details from followers that are known to lag.
@@ -162,6 +164,7 @@ impl<'a> Survey<'a> {
     fn client_for(&self, node: NodeId) -> Result<AdminClient, Error> {
         let share = match self.patience {
             Patience::Full => return Ok(self.client.aside()),
+            Patience::Probe => self.client.timeout(),
             Patience::Short => self.client.timeout() / 10,
             Patience::Minimal => self.client.timeout() / 30,
         };

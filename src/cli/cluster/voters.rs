@@ -1,6 +1,6 @@
 //! `cluster quorum add` and `remove`: changes the voters of the metadata quorum, one at a time (KIP-853).
 
-use super::quorum::{self, majority};
+use super::quorum;
 use crate::client::{Client, Connect, To};
 use crate::failure::Failure;
 use crate::output::{Out, list};
@@ -12,6 +12,7 @@ use millstream::wire::{
     RemoveRaftVoterResponse,
 };
 use millstream_client::internal::Quorum;
+use millstream_doctor::internal::majority;
 use serde_json::json;
 
 #[derive(Subcommand)]

@@ -1,9 +1,9 @@
 //! Brokers, disks, unhealthy partitions, the quorum, and the brokers' latencies.
 
+use super::doctor::banners;
 use super::{Context, Output, Result, exact, finish};
 use crate::history::{History, Throughput};
-use crate::kafka::topics::partition_json;
-use crate::kafka::{View, successes};
+use crate::kafka::View;
 use crate::limits::PAGE_ROWS;
 use crate::traffic::{Amounts, TrafficHour};
 use millstream::wire::QuorumReplica;
@@ -11,12 +11,13 @@ use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::{Diagnostics, Sections};
 use millstream_client::internal::{
-    AdminClient, Availability, Degraded, LogDir, MIN_ISR, Snapshot, TopicGroup, address,
-    group_by_topic, present,
+    AdminClient, Availability, Degraded, Health, LogDir, MIN_ISR, Quorum, Snapshot, TopicGroup,
+    address, group_by_topic, present,
 };
-use millstream_doctor::internal::{HISTORY_SECONDS, Led, imbalances};
+use millstream_doctor::internal::{HISTORY_SECONDS, Led, QuorumState};
+use millstream_doctor::{Status, Tool};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Partitions that a sentence names.
 const NAMED_MAX: usize = 5;
@@ -34,7 +35,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     snapshot.load_new_replicas(&mut pool);
     snapshot.load_marks(&mut pool);
     snapshot.load_diagnostics(&mut pool, diagnostics.keys().copied());
-    let log_dirs = successes(std::mem::take(&mut snapshot.log_dirs));
+    let status = view.client.status_with(view.uncoordinated_transactions());
     let running = read_traffic(context, &view, diagnostics.keys().copied());
 
     let snapshot = &view.snapshot;
@@ -49,7 +50,7 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
         let extended = present(snapshot.diagnostics.get(&node));
         let diagnostics = diagnostics.get(&node);
         let shards = diagnostics.map(|broker| &broker.shards);
-        let dirs = log_dirs.get(&node).into_iter().flatten();
+        let dirs = present(snapshot.log_dirs.get(&node)).into_iter().flatten();
         json!({
             "id": node,
             "address": address(&broker.host, broker.port),
@@ -79,44 +80,46 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     let brokers: Value = brokers.collect();
     // Diagnostics are the proof that the viewer may describe the cluster.
     let may_describe = diagnostics.contains_key(&view.client.own_node());
-    let marks = marks.cloned().unwrap_or_default();
-    // Without Describe on the cluster there are no log directories, and so no findings.
-    let imbalances = imbalances(
-        &snapshot.topics,
-        &log_dirs,
-        &marks.maintenance,
-        &marks.decommission,
-    );
-    let document = json!({
+    let mut document = json!({
         "id": cluster.cluster_id,
         "now_ms": wall_ms(),
         "brokers": brokers,
         "topics": snapshot.topics.len(),
         "partitions": snapshot.partitions().count(),
-        "health": health(snapshot),
-        "imbalances": imbalances,
+        "health": unhealthy_topics(snapshot),
         "throughput": may_describe.then(|| throughput(&history, &running)),
     });
+    drop(history);
+    let status = Status {
+        cluster_id: cluster.cluster_id.clone(),
+        registered: cluster.brokers.iter().map(|it| it.broker_id).collect(),
+        reports: reports(snapshot),
+        snapshot: std::mem::take(&mut view.snapshot),
+        ..status
+    };
+    let findings = status.findings(Tool::Console);
+    for tile in ["offline", "below_min_isr", "under_replicated"] {
+        let found = findings
+            .iter()
+            .find(|it| it.kind_in(Tool::Console) == Some(tile));
+        document["health"][tile] = found.map_or(0, |it| it.partition_count()).into();
+    }
+    document["findings"] = banners(findings);
     finish(&view, document)
 }
 
-fn health(snapshot: &Snapshot) -> Value {
+fn reports(snapshot: &Snapshot) -> BTreeMap<i32, Health> {
+    let diagnostics = snapshot.diagnostics.iter();
+    let reports =
+        diagnostics.filter_map(|(node, it)| Some((*node, it.as_ref().ok()?.health.clone()?)));
+    reports.collect()
+}
+
+fn unhealthy_topics(snapshot: &Snapshot) -> Value {
     let mut degraded: Vec<Degraded<'_>> = snapshot.degraded().collect();
-    degraded.sort_by_key(|it| (!it.partition.is_offline(), !it.is_under_min_isr()));
-    let topics = group_by_topic(degraded.iter().copied(), |it| it.topic);
-    let grouped = topics.iter().flat_map(|topic| &topic.partitions);
-    let worst = grouped.take(PAGE_ROWS).map(|it| {
-        let mut row = partition_json(it.partition);
-        row["topic"] = it.topic.into();
-        row["below_min_isr"] = it.is_under_min_isr().into();
-        row
-    });
+    degraded.sort_by_key(|it| it.availability() as u8);
+    let topics = group_by_topic(degraded, |it| it.topic);
     json!({
-        "offline": degraded.iter().filter(|it| it.partition.is_offline()).count(),
-        "under_replicated": degraded.iter().filter(|it| it.partition.is_under_replicated()).count(),
-        "below_min_isr": degraded.iter().filter(|it| it.is_under_min_isr()).count(),
-        "total": degraded.len(),
-        "worst": worst.collect::<Value>(),
         "topics": topics.iter().take(PAGE_ROWS).map(unhealthy_topic).collect::<Value>(),
         "topic_count": topics.len(),
     })
@@ -205,11 +208,20 @@ fn throughput(history: &History, running: &BTreeSet<i32>) -> Value {
 
 /// A call of its own, because it waits for a controller that may be down.
 pub fn quorum(context: &Context, _: &[u8]) -> Result<Output> {
-    let client = &context.viewer.client;
-    let described = client.query_own(AdminClient::describe_quorum)?;
-    let log = described.check("describe the quorum")?.ok_or_else(|| {
-        millstream_client::Error::Protocol("the controller did not describe its quorum".into())
-    })?;
+    let state = context.viewer.client.query_own(QuorumState::observe)?;
+    let mut document = match &state {
+        QuorumState::Led(quorum, _) => quorum_json(quorum),
+        QuorumState::Leaderless(_) => json!({ "leader": null }),
+    };
+    let status = Status {
+        quorum: Some(state),
+        ..Status::default()
+    };
+    document["findings"] = banners(status.findings(Tool::Console));
+    Ok(document.into())
+}
+
+fn quorum_json(log: &Quorum) -> Value {
     let replica = |replica: &QuorumReplica, role: &str| {
         let end = Some(replica.log_end_offset).filter(|offset| *offset >= 0);
         json!({
@@ -225,13 +237,12 @@ pub fn quorum(context: &Context, _: &[u8]) -> Result<Output> {
         .observers
         .iter()
         .map(|observer| replica(observer, "observer"));
-    let document = json!({
+    json!({
         "now_ms": wall_ms(),
         "leader": log.leader,
         "epoch": log.epoch,
         "replicas": voters.chain(observers).collect::<Value>(),
-    });
-    Ok(document.into())
+    })
 }
 
 /// The brokers' counters since their start. The page subtracts them.

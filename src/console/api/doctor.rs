@@ -4,8 +4,7 @@ use super::{Context, Failure, Output, Result, parse};
 use axum::http::StatusCode;
 use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
-use millstream_doctor::internal::{self, Report};
-use millstream_doctor::{Check, Options};
+use millstream_doctor::{Check, Finding, Options, Report, Severity, Tool};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -35,7 +34,8 @@ pub fn examine(context: &Context, body: &[u8]) -> Result<Output> {
         let run = move || {
             let client = &viewer.client;
             let local = Some((client.own_node(), client.own_admin()));
-            let report = internal::examine(&mut client.admin(), local, &Options::default());
+            let report =
+                millstream_doctor::examine(&mut client.admin(), local, &Options::default());
             *lock(&viewer.examination) = Examination {
                 is_running: false,
                 last: Some((wall_ms(), report)),
@@ -55,4 +55,24 @@ pub fn examine(context: &Context, body: &[u8]) -> Result<Output> {
         "checks": Check::ALL.iter().map(|check| json!([check, check.title()])).collect::<Value>(),
     });
     Ok(document.into())
+}
+
+/// Findings for the banners of another page, the worst first.
+pub fn banners(mut findings: Vec<Finding>) -> Value {
+    findings.sort_by_key(|it| it.severity);
+    let banners = findings.iter().map(|it| {
+        json!({
+            "kind": it.kind_in(Tool::Console),
+            "check": it.check,
+            "severity": match it.severity {
+                Severity::Critical => "critical",
+                Severity::Degraded => "degraded",
+                Severity::Warning => "warning",
+                Severity::Note => "note",
+            },
+            "problem": it.problem,
+            "fix": it.fix,
+        })
+    });
+    banners.collect()
 }

@@ -1,5 +1,6 @@
 //! The list of consumer groups, and one group's members, lag and rebalances.
 
+use super::doctor::banners;
 use super::{Context, Output, Paging, Result, exact, finish, parse};
 use crate::kafka::groups::{PerGroup, group_json};
 use crate::kafka::lags::GroupLags;
@@ -11,6 +12,7 @@ use millstream_auth::internal::lock;
 use millstream_client::clock::wall_ms;
 use millstream_client::diagnostics::Sections;
 use millstream_client::internal::{GroupKind, GroupMember, SharePartitionWindow};
+use millstream_doctor::Tool;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -52,9 +54,10 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
         });
         groups.retain(|group| committed.contains_key(&group.id));
     }
+    let mut lags = BTreeMap::new();
     if paging.sort == "lag" {
         let ends = view.high_watermarks(&committed)?;
-        let lags = view.lags(&committed, &share_lags, &ends);
+        lags = view.lags(&committed, &share_lags, &ends);
         groups.sort_by_cached_key(|group| lags.get(group.id.as_str())?.known_total());
     }
     let selection = paging.select(groups);
@@ -63,11 +66,13 @@ pub fn list(context: &Context, body: &[u8]) -> Result<Output> {
         let members = described.get(&group.id).map_or(&[][..], |it| &it.members);
         let mut offsets = with_assigned(committed.get(&group.id)?, members);
         (offsets.0).retain(|name, _| topic.as_ref().is_none_or(|it| it == name));
-        Some((group.id.clone(), offsets))
+        let is_known = lags.contains_key(group.id.as_str()) && offsets.0 == committed[&group.id].0;
+        (!is_known).then(|| (group.id.clone(), offsets))
     });
     let consumed: PerGroup = consumed.collect();
     let ends = view.high_watermarks(&consumed)?;
-    let mut lags = view.lags(&consumed, &share_lags, &ends);
+    lags.retain(|id, _| selection.rows.iter().any(|group| group.id == *id));
+    lags.extend(view.lags(&consumed, &share_lags, &ends));
     view.find_waiting(lags.values_mut(), |_, lag| lag.may_be_markers());
     let history = lock(&context.viewer.history);
     let document = selection.document(|group| {
@@ -157,9 +162,18 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
         }
     }
     let diagnostics = view.diagnostics([group.coordinator.0], Sections::REBALANCES, Some(&id));
+    let unread = committed.values().flat_map(PerPartition::iter);
+    let unread = unread.filter(|&(topic, index, offset)| Some(offset) < ends.get(topic, index));
+    let mut blockers =
+        view.open_transactions(unread.map(|(topic, index, _)| (topic, index)).collect());
+    // A group that has passed a transaction's start reads uncommitted records.
+    blockers.retain(|it| {
+        offsets.get(&it.topic, it.partition) <= Some(it.producer.current_txn_start_offset)
+    });
     let now_ms = wall_ms();
 
     let mut document = group_json(&group);
+    document["findings"] = banners(view.client.status_with(blockers).findings(Tool::Console));
     document["table"] = selection.document(|&(topic, index)| {
         let records = lags.records(topic, index);
         let age_ms = (lags.of(topic, index)).and_then(|lag| lag.age_ms(Timestamp(now_ms)));

@@ -1,9 +1,7 @@
 //! The mirrors, and how far each of their topics is behind.
 
 use super::{Context, Output, Paging, Result, parse};
-use crate::kafka::View;
-use millstream_client::internal::{CopyState, MirroredPartition, To};
-use millstream_mirror::{Statuses, broker_status};
+use millstream_client::internal::{CopyState, MirroredPartition};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -15,18 +13,10 @@ pub fn describe(context: &Context, body: &[u8]) -> Result<Output> {
     }
 
     let Request { paging } = parse(body)?;
-    let client = &context.viewer.client;
-    let own = client.query_own(|admin| broker_status(admin, To::Any))?;
-    if own.is_empty() {
+    let statuses = context.viewer.client.mirrors()?;
+    if statuses.is_empty() {
         return Ok(json!({ "mirrors": [] }).into());
     }
-    // Every broker of a cluster with a mirror serves the request.
-    let mut view = View::new(client, Some(&[]))?;
-    let others = view
-        .split()
-        .1
-        .query_all(|admin, node| broker_status(admin, To::Node(node)));
-    let statuses = Statuses::of([own].into_iter().chain(others.into_values())).mirrors;
     let mirrors = statuses.iter().map(|it| {
         json!({
             "name": it.definition.name, "source": it.definition.source, "state": it.definition.state,

@@ -7,6 +7,7 @@ pub mod records;
 pub mod scan;
 pub mod share_groups;
 pub mod topics;
+mod transactions;
 
 use crate::limits::CHANGE_TIMEOUT;
 use crate::settings::ListenerTls;
@@ -377,7 +378,7 @@ impl BrokerPool<'_> {
 }
 
 /// The values of the brokers that have not failed.
-pub fn successes<T>(results: impl IntoIterator<Item = (i32, Result<T>)>) -> BTreeMap<i32, T> {
+fn successes<T>(results: impl IntoIterator<Item = (i32, Result<T>)>) -> BTreeMap<i32, T> {
     let results = results.into_iter();
     results
         .filter_map(|(node, result)| Some((node, result.ok()?)))

@@ -116,6 +116,33 @@ export function warnings(texts) {
   return h("div", { class: "stack", "data-key": "warnings" }, (texts ?? []).map((text) => banner("warn", text)));
 }
 
+/**
+ * @typedef {object} Finding
+ * @property {string} kind
+ * @property {string} check
+ * @property {"critical" | "degraded" | "warning" | "note"} severity
+ * @property {string} problem
+ * @property {string} fix
+ */
+
+/** @type {Record<Finding["severity"], Tone>} The worst first. */
+export const FINDING_TONES = { critical: "bad", degraded: "warn", warning: "warn", note: "info" };
+/** The doctor lists all. */
+const FINDINGS_MAX = 4;
+
+/** @param {Finding[]} findings The worst first. */
+export function findingBanners(findings) {
+  const more = findings.length - FINDINGS_MAX;
+  const links = (/** @type {Finding} */ { check, fix }) => [
+    fix.includes("cluster balance") && [" ", h("a", { href: "#/balancer" }, "See the plan")],
+    check === "blocking_transaction" && [" ", h("a", { href: "#/transactions" }, "See the transactions")],
+  ];
+  return h("div", { class: "stack", "data-key": "findings" },
+    findings.slice(0, FINDINGS_MAX).map((finding) =>
+      banner(FINDING_TONES[finding.severity], [h("b", {}, finding.problem), " ", withCode(finding.fix), links(finding)].flat(2))),
+    more > 0 && banner("info", [`${count(more)} more. `, h("a", { href: "#/doctor" }, "The doctor lists all.")]));
+}
+
 /** @param {{label: string, value: Child, detail?: Child, tone?: Tone | false}[]} figures */
 export function tiles(figures) {
   // The font shrinks until the longest word fits.

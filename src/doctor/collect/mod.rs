@@ -8,13 +8,12 @@ mod transactions;
 use crate::Options;
 use crate::history::{HISTORY_SECONDS, causes, fold, loaded_ms};
 use crate::observation::{Broker, Observation, Stalls};
+use crate::quorum::QuorumState;
 use crate::report::{Check, Skipped};
 use millstream_client::admin::Admin;
 use millstream_client::clock::{nanoseconds, now_ns, wall_ms};
 use millstream_client::diagnostics::{Diagnostics, Sections};
-use millstream_client::internal::{
-    AdminClient, Health, Outcome, QUORUM_TIMEOUT, Snapshot, Source, To,
-};
+use millstream_client::internal::{AdminClient, Health, Outcome, Snapshot, Source, To};
 use millstream_client::{Error, Result};
 use millstream_formats::types::NodeId;
 use millstream_formats::wire::{ApiKey, ErrorCode};
@@ -99,10 +98,14 @@ impl Collector<'_> {
         self.measure_retention(&snapshot);
         self.measure_sizes(&mut snapshot);
         self.find_blockers(&snapshot, &stable_offsets);
-        if let Err(error) = self.confirm_replicas() {
+        if let Err(error) = self.confirm_replicas(&mut snapshot) {
             self.skip(&[Check::UnavailableReplicas], error.to_string());
         }
-        self.describe_quorum();
+        self.seen.snapshot = snapshot;
+        let cluster = self.admin.client().describe_cluster().ok();
+        let registered = cluster.into_iter().flat_map(|it| it.value.brokers);
+        self.seen.registered = registered.map(|it| it.broker_id).collect();
+        self.seen.quorum = QuorumState::observe(self.admin.client()).ok();
         self.read_stalls();
         self.read_mirrors();
         Ok(())
@@ -146,24 +149,6 @@ impl Collector<'_> {
         }
     }
 
-    /// Brokers forward the request to the active controller. A refusal says nothing about the quorum.
-    fn describe_quorum(&mut self) {
-        let described = self.admin.client().describe_quorum_within(QUORUM_TIMEOUT);
-        let failure = described
-            .and_then(|it| it.check("describe the quorum"))
-            .err();
-        let is_unanswered = |error: &Error| {
-            matches!(
-                error,
-                Error::Timeout {
-                    api: ApiKey::DESCRIBE_QUORUM,
-                    ..
-                }
-            ) || error.code().is_some() && error.is_retriable()
-        };
-        self.seen.quorum_failure = failure.filter(is_unanswered).map(|error| error.to_string());
-    }
-
     /// The client for a broker or for any, and where it is to send.
     fn client(&mut self, node: Option<i32>) -> (&mut AdminClient, To) {
         let admin = match &mut self.local {
@@ -182,23 +167,24 @@ impl Collector<'_> {
             let cluster_id = client.metadata(to, Some(&[])).map(|it| it.cluster_id);
             let broker = Broker {
                 address,
-                has_closed: matches!(cluster_id, Err(Error::Closed { .. })),
                 ..Broker::default()
             };
             self.seen.brokers.insert(node, broker);
             match cluster_id {
                 Ok(id) if id == cluster.cluster_id => {}
-                Ok(id) => self.unreachable(node, format!("cluster {id} answers there")),
-                Err(error) => self.unreachable(node, error.to_string()),
+                Ok(id) => {
+                    self.unreachable(node, Error::Network(format!("cluster {id} answers there")))
+                }
+                Err(error) => self.unreachable(node, error),
             }
         }
         self.seen.cluster_id = cluster.cluster_id;
         Ok(())
     }
 
-    fn unreachable(&mut self, node: i32, why: String) {
+    fn unreachable(&mut self, node: i32, why: Error) {
         if let Some(broker) = self.seen.brokers.get_mut(&node) {
-            broker.unreachable = Some(why);
+            broker.failure = Some(why);
         }
         self.lose(node, format!("broker {node} is unreachable"));
     }
@@ -222,7 +208,8 @@ impl Collector<'_> {
         for node in self.reachable() {
             match self.diagnostics(node, Sections::PARTITIONS) {
                 Some(diagnostics) if diagnostics.node != node => {
-                    self.unreachable(node, format!("broker {} answers there", diagnostics.node));
+                    let why = format!("broker {} answers there", diagnostics.node);
+                    self.unreachable(node, Error::Network(why));
                 }
                 Some(diagnostics) => {
                     all.insert(node, diagnostics);

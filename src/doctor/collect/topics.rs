@@ -1,11 +1,10 @@
 //! Topics: their replicas, settings and sizes.
 
 use super::{BATCH, Collector};
-use crate::observation::{Disk, Marks, Partition, Topic};
+use crate::observation::{Disk, Partition, Topic};
 use crate::report::Check;
 use millstream_client::Result;
 use millstream_client::internal::{LogDir, Snapshot, TopicState};
-use millstream_formats::types::NodeId;
 use millstream_formats::wire::ApiKey;
 
 const SETTINGS: [&str; 11] = [
@@ -32,9 +31,12 @@ impl Collector<'_> {
         Ok(snapshot)
     }
 
-    /// Keeps only those problems of replicas that have lasted for the interval.
-    pub(super) fn confirm_replicas(&mut self) -> Result<()> {
-        let mut current = Snapshot::new(self, None, |_| true)?;
+    /// Renews the metadata, and keeps only those problems of replicas that have lasted for the interval.
+    pub(super) fn confirm_replicas(&mut self, current: &mut Snapshot) -> Result<()> {
+        let Snapshot {
+            brokers, topics, ..
+        } = Snapshot::new(self, None, |_| true)?;
+        (current.brokers, current.topics) = (brokers, topics);
         current.load_new_replicas(self);
         self.seen
             .topics
@@ -42,9 +44,6 @@ impl Collector<'_> {
         for (topic, now) in current.partitions() {
             if let Some(partition) = self.seen.partition_mut(&topic.name, now.index) {
                 partition.is_offline &= now.is_offline();
-                let is_unfenced = |id| current.brokers.contains_key(&NodeId(id));
-                partition.is_only_copying = !current.is_under_replicated(&topic.name, now)
-                    && now.out_of_sync().all(is_unfenced);
                 partition.has_moved = partition.leader != now.leader.map(|leader| leader.0)
                     || partition.replicas != now.replicas;
                 partition
@@ -81,11 +80,7 @@ impl Collector<'_> {
             snapshot.load_marks(self),
             format_args!("the settings of the cluster"),
         );
-        let marks = self.value_of(marks, ANY_CONFIGS, &[Check::HotPartition], subject);
-        self.seen.marks = marks.map(|marks| Marks {
-            maintenance: marks.maintenance.clone(),
-            decommission: marks.decommission.clone(),
-        });
+        self.value_of(marks, ANY_CONFIGS, &[Check::HotPartition], subject);
     }
 
     /// The size of each partition on its leader, and of each log directory.
@@ -94,6 +89,7 @@ impl Collector<'_> {
             Check::LagNearRetention,
             Check::LagBeyondPageCache,
             Check::HotPartition,
+            Check::UnavailableReplicas,
         ];
         let brokers = self.reachable().into_iter().map(|node| (node, None));
         snapshot.load_log_dirs(self, brokers);

@@ -24,7 +24,7 @@ type Counts = BTreeMap<i32, usize>;
 pub(super) fn skewed_leaders(seen: &Observation) -> Vec<Finding> {
     // Leaders are expected to be uneven while a broker is away or drained, and may be on their way back.
     let is_settled = |it: &Partition| !it.is_offline && !it.has_moved && it.out_of_sync.is_empty();
-    let marks = seen.marks.as_ref();
+    let marks = seen.marks();
     if marks.is_none_or(|it| !it.maintenance.is_empty() || !it.decommission.is_empty())
         || !seen
             .partitions()
@@ -171,7 +171,7 @@ fn is_skewed(counts: &Counts) -> bool {
 
 /// Whether the broker is known to be neither in maintenance nor leaving.
 fn is_in_service(seen: &Observation, node: i32) -> bool {
-    let marks = seen.marks.as_ref();
+    let marks = seen.marks();
     marks.is_some_and(|it| !it.maintenance.contains(&node) && !it.decommission.contains(&node))
 }
 

@@ -29,9 +29,9 @@ const CONNECTION_LIMITS: &[(&str, &str)] = &[
 
 pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
-        let why = broker.unreachable.clone()?;
+        let why = broker.failure.as_ref()?.to_string();
         let address = &broker.address;
-        let (problem, fix) = match broker.has_closed {
+        let (problem, fix) = match broker.has_closed() {
             true => (
                 format!("Broker {node} closes new connections at {address}, as it does at a connection limit."),
                 "Its log names the limit: raise it, or find the clients that use it up. If it logs no refusal, something else may listen at the address in its advertised.listeners.",
@@ -41,7 +41,7 @@ pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
                 "If the broker is running, set its advertised.listeners to an address by which clients reach it.",
             ),
         };
-        let settings = if broker.has_closed { CONNECTION_LIMITS } else { ADVERTISED_LISTENERS };
+        let settings = if broker.has_closed() { CONNECTION_LIMITS } else { ADVERTISED_LISTENERS };
         let finding = Finding::new(Kind::UnreachableBroker, &node.to_string(), problem)
             .evidence([why])
             .fix(fix, settings);

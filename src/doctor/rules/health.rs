@@ -46,14 +46,6 @@ pub(super) fn last_scrub(health: &Health, now_ms: i64) -> String {
     }
 }
 
-/// The part of [`sick_brokers`] that concerns clocks.
-pub(super) fn wrong_clocks(seen: &Observation) -> Vec<Finding> {
-    let brokers = seen.brokers.iter();
-    brokers
-        .flat_map(|(node, broker)| clock_findings(*node, &broker.health))
-        .collect()
-}
-
 fn clock_findings(node: i32, health: &Health) -> Vec<Finding> {
     let finding = |kind, problem| Finding::new(kind, &node.to_string(), problem);
     let mut findings = Vec::new();

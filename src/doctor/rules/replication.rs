@@ -3,7 +3,7 @@
 use super::Kind;
 use crate::finding::Finding;
 use crate::observation::Observation;
-use crate::text::{count, list};
+use crate::text::count;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What the loss of one broker does to a topic.
@@ -83,55 +83,6 @@ pub(super) fn short_internal_topics(seen: &Observation) -> Vec<Finding> {
              brokers' properties."
         );
         Finding::new(Kind::ShortInternalTopic, &seen.cluster_id, problem).fix(fix, &[])
-    });
-    findings.collect()
-}
-
-pub(super) fn unavailable_replicas(seen: &Observation) -> Vec<Finding> {
-    let (mut offline, mut read_only, mut degraded) = (Vec::new(), Vec::new(), Vec::new());
-    for (name, index, partition) in seen.partitions() {
-        let in_sync = partition.replicas.len() - partition.out_of_sync.len();
-        let min_insync = seen.topics[name].number("min.insync.replicas").unwrap_or(1);
-        let lacks = || {
-            format!(
-                "{name}-{index} lacks the replica on broker {}",
-                list(&partition.out_of_sync)
-            )
-        };
-        if partition.is_offline {
-            offline.push(format!(
-                "{name}-{index} has no leader; its replicas are on broker {}",
-                list(&partition.replicas)
-            ));
-        } else if partition.out_of_sync.is_empty() {
-            continue;
-        } else if (in_sync as i64) < min_insync {
-            read_only.push(lacks());
-        } else if !partition.is_only_copying {
-            degraded.push(lacks());
-        }
-    }
-    let kinds = [
-        (offline, "offline", Kind::OfflinePartitions),
-        (read_only, "below min.insync.replicas", Kind::UnderMinIsr),
-        (degraded, "under-replicated", Kind::UnderReplicated),
-    ];
-    let findings = kinds
-        .into_iter()
-        .filter(|(evidence, ..)| !evidence.is_empty());
-    let findings = findings.map(|(evidence, state, kind)| {
-        let verb = if evidence.len() == 1 { "is" } else { "are" };
-        let problem = format!("{} {verb} {state}.", count(evidence.len(), "partition"));
-        Finding::new(kind, &seen.cluster_id, problem)
-            .evidence(evidence)
-            .fix(
-                match state {
- "offline" => "Start those brokers, or read their logs for failed disks; `millstream topics describe` names the \
-                     eligible replicas. If one will not return, give up what only it has with `millstream cluster \
-                     elect --unclean --topic TOPIC --accept-data-loss`.",
- _ => "Start those brokers, or read their logs for failed disks and for committed offsets that they are keeping.", },
-                &[],
-            )
     });
     findings.collect()
 }

@@ -2,9 +2,9 @@
 //!
 //! They are notes and not findings: a stall is over and may be no mistake, and it would change the exit status for an hour.
 
-use crate::finding::Note;
 use crate::history::{CauseTotal, detail};
 use crate::observation::{Observation, Stalls};
+use crate::report::Note;
 use crate::text::{age, count, duration, first_few, list};
 use millstream_client::internal::{StallCause, group_by};
 

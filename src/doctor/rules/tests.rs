@@ -1,19 +1,31 @@
 //! Each rule on both sides of its threshold, starting from a healthy cluster.
 
-use super::{Kind, findings};
-use crate::observation::{
-    Blocker, Broker, Disk, Group, Marks, Member, Membership, Observation, Partition, Topic,
-    Transaction,
-};
+use super::{Kind, Tool};
+use crate::finding::Finding;
+use crate::observation::{Broker, Disk, Group, Member, Membership, Observation, Partition, Topic};
+use crate::open_transaction::OpenTransaction;
+use crate::quorum::QuorumState;
 use crate::report::Check::{self, *};
 use crate::report::Severity;
+use millstream_client::Error;
 use millstream_client::diagnostics::{
     ClientActivity, Diagnostics, Oversized, PartitionLoad, Rebalance, RebalanceCause,
 };
-use millstream_client::internal::{OffsetRange, SickReplica};
+use millstream_client::internal::{
+    LogDir, MIN_ISR, Marks, OffsetRange, PartitionState, SickReplica, Snapshot, TopicState,
+    Transaction,
+};
+use millstream_formats::types::{LeaderEpoch, NodeId, Timestamp, TopicId};
+use millstream_formats::wire::{DescribedProducer, ErrorCode};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const NONE: [Check; 0] = [];
+
+fn findings(seen: &Observation) -> Vec<Finding> {
+    let mut findings = super::findings(seen, Tool::Doctor);
+    findings.sort_by_key(|finding| (finding.severity, finding.check));
+    findings
+}
 
 fn series(at: impl Fn(f64) -> f64) -> Vec<i64> {
     (0..25)
@@ -82,7 +94,10 @@ fn healthy() -> Observation {
         brokers: [1, 2, 3].map(broker).into(),
         topics: [("orders".into(), topic)].into(),
         groups: [("billing".into(), group)].into(),
-        marks: Some(Marks::default()),
+        snapshot: Snapshot {
+            marks: Some(Ok(Marks::default())),
+            ..Snapshot::default()
+        },
         ..Observation::default()
     }
 }
@@ -114,6 +129,36 @@ impl Observation {
         self.partition_mut("orders", 0).unwrap()
     }
 
+    fn marked(&mut self) -> &mut Marks {
+        self.snapshot.marks.as_mut().unwrap().as_mut().unwrap()
+    }
+
+    /// Leaves the first partition with this ISR, whose first member leads it, for the whole interval.
+    fn shrink(&mut self, in_sync: &[i32]) {
+        let partition = PartitionState {
+            index: 0,
+            leader: in_sync.first().copied().map(NodeId),
+            leader_epoch: LeaderEpoch(0),
+            replicas: vec![1, 2, 3],
+            in_sync: in_sync.to_vec(),
+            offline: Vec::new(),
+        };
+        self.first().is_offline = partition.is_offline();
+        self.first().out_of_sync = partition.out_of_sync().collect();
+        let topic = TopicState {
+            name: "orders".into(),
+            id: TopicId::default(),
+            internal: false,
+            partitions: vec![partition],
+            error: ErrorCode::NONE,
+        };
+        let configs = [(MIN_ISR.to_owned(), "2".to_owned())].into_iter().collect();
+        self.snapshot
+            .topic_configs
+            .insert("orders".into(), Ok(configs));
+        self.snapshot.topics.insert("orders".into(), topic);
+    }
+
     fn set(&mut self, name: &str, value: &str) {
         let configs = &mut self.topics.get_mut("orders").unwrap().configs;
         configs.insert(name.into(), value.into());
@@ -133,7 +178,7 @@ fn healthy_and_empty_clusters_have_no_findings() {
 
 #[test]
 fn kind_tells_apart_the_findings_of_one_check() {
-    use Severity::{Critical, Warning};
+    use Severity::{Critical, Degraded, Warning};
     let only = |change: fn(&mut Observation)| {
         let mut seen = healthy();
         change(&mut seen);
@@ -142,19 +187,19 @@ fn kind_tells_apart_the_findings_of_one_check() {
         (finding.kind, finding.severity, finding.resource)
     };
     assert_eq!(
-        only(|seen| seen.first().out_of_sync = vec![3]),
-        (Kind::UnderReplicated, Warning, "cluster")
+        only(|seen| seen.shrink(&[1, 2])),
+        (Kind::UnderReplicated, Degraded, "cluster")
     );
     assert_eq!(
-        only(|seen| seen.first().out_of_sync = vec![2, 3]),
+        only(|seen| seen.shrink(&[1])),
         (Kind::UnderMinIsr, Critical, "cluster")
     );
     assert_eq!(
-        only(|seen| seen.first().is_offline = true),
+        only(|seen| seen.shrink(&[])),
         (Kind::OfflinePartitions, Critical, "cluster")
     );
     assert_eq!(
-        only(|seen| seen.quorum_failure = Some("timed out".into())),
+        only(|seen| seen.quorum = Some(QuorumState::Leaderless(Error::Network("timed out".into())))),
         (Kind::NoActiveController, Critical, "cluster")
     );
     assert_eq!(
@@ -169,6 +214,41 @@ fn kind_tells_apart_the_findings_of_one_check() {
         only(|seen| seen.broker().health.sick = vec![SickReplica::default()]),
         (Kind::StalledOrFullDisk, Warning, "broker")
     );
+}
+
+#[test]
+fn a_partition_that_degrades_during_the_interval_is_not_reported() {
+    let degrade_late = |seen: &mut Observation| {
+        seen.shrink(&[1]);
+        seen.first().out_of_sync.clear();
+    };
+    assert_eq!(fired(degrade_late), NONE);
+}
+
+#[test]
+fn only_the_full_disk_of_the_broker_to_drain_is_excused() {
+    let kinds = |usable_bytes, to_drain, tool| {
+        let mut seen = healthy();
+        let dir = LogDir {
+            path: "/a".into(),
+            error: ErrorCode::NONE,
+            is_cordoned: false,
+            total_bytes: 1 << 30,
+            usable_bytes,
+            replicas: Vec::new(),
+        };
+        seen.snapshot.log_dirs.insert(3, Ok(vec![dir]));
+        seen.shrink(&[1, 2]);
+        seen.to_drain = to_drain;
+        Vec::from_iter(super::findings(&seen, tool).iter().map(|it| it.kind))
+    };
+    let both = [Kind::FullLogDir, Kind::UnderReplicated];
+    for tool in [Tool::Doctor, Tool::Health, Tool::Console] {
+        assert_eq!(kinds(0, None, tool), both);
+    }
+    assert_eq!(kinds(0, Some(3), Tool::Maintenance), []);
+    assert_eq!(kinds(0, Some(2), Tool::Maintenance), both);
+    assert_eq!(kinds(1 << 29, Some(3), Tool::Maintenance), both[1..]);
 }
 
 #[test]
@@ -380,10 +460,7 @@ fn replication_is_judged_by_what_the_brokers_allow() {
             "{brokers} {factor} {min_insync}"
         );
     }
-    assert_eq!(
-        fired(|seen| seen.first().out_of_sync = vec![3]),
-        [UnavailableReplicas]
-    );
+    assert_eq!(fired(|seen| seen.shrink(&[1, 2])), [UnavailableReplicas]);
 }
 
 #[test]
@@ -456,16 +533,26 @@ fn reads_from_disk_are_reported_unless_they_are_the_consoles() {
 fn transaction_is_reported_when_it_is_old_or_hangs() {
     let severities = |seconds: i64, is_listed: bool| {
         let mut seen = healthy();
-        seen.blockers.push(Blocker {
-            partition: ("orders".into(), 0),
-            offset: 5,
-            producer_id: 7,
-            last_written_ms: NOW_MS - seconds * 1000,
-            transaction: is_listed.then(|| Transaction {
+        seen.blockers.push(OpenTransaction {
+            topic: "orders".into(),
+            partition: 0,
+            producer: DescribedProducer {
+                producer_id: 7,
+                current_txn_start_offset: 5,
+                last_timestamp: NOW_MS - seconds * 1000,
+                ..DescribedProducer::default()
+            },
+            owner: is_listed.then(|| Transaction {
                 id: "payments".into(),
-                started_ms: NOW_MS - seconds * 1000,
+                coordinator: NodeId(1),
+                state: "Ongoing".into(),
+                producer_id: 7,
+                producer_epoch: 0,
                 timeout_ms: 60_000,
+                started: Timestamp(NOW_MS - seconds * 1000),
+                partitions: [("orders".to_owned(), vec![0])].into_iter().collect(),
             }),
+            is_unknown: false,
         });
         Vec::from_iter(findings(&seen).iter().map(|finding| finding.severity))
     };
@@ -510,8 +597,8 @@ fn skewed_leaders_are_reported_unless_the_cluster_is_small_or_changing() {
     let excuses: [fn(&mut Observation); 4] = [
         |seen| seen.first().has_moved = true,
         |seen| seen.first().out_of_sync = vec![3],
-        |seen| seen.marks.as_mut().unwrap().maintenance = vec![3],
-        |seen| seen.marks = None,
+        |seen| seen.marked().maintenance = vec![3],
+        |seen| seen.snapshot.marks = None,
     ];
     for excuse in excuses {
         assert!(!fixes(&skewed, excuse).contains("cluster elect"));
@@ -529,7 +616,7 @@ fn empty_broker_is_reported_unless_there_is_little_to_give_or_it_is_leaving() {
             ],
             |seen| {
                 seen.brokers.insert(4, Broker::default());
-                seen.marks.as_mut().unwrap().decommission = decommission;
+                seen.marked().decommission = decommission;
             },
         )
     };

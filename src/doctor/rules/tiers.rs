@@ -5,6 +5,7 @@ use crate::finding::Finding;
 use crate::observation::{Broker, Observation};
 use crate::text::{count, duration, size};
 use millstream_client::internal::{DamagedSegment, RemoteHealth};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The closed segments per partition that may wait for their upload. One does whenever a segment rolls.
@@ -43,16 +44,18 @@ pub(super) fn remote_storage(seen: &Observation) -> Vec<Finding> {
 pub(super) fn missing_stores(seen: &Observation) -> Vec<Finding> {
     let findings = seen.brokers.iter().filter_map(|(node, broker)| {
         let topics = &broker.health.remote.unserved_topics;
-        if topics.is_empty() {
-            return None;
-        }
-        let problem = format!(
-            "Broker {node} has no tiered storage, and keeps its replicas of {} offline.",
-            count(topics.len(), "topic")
-        );
+        let first = topics.first()?;
+        let others = match topics.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let lack = format!("{node} has no tiered storage for '{first}'{others}");
+        let problem = format!("Broker {lack}, so it keeps those replicas offline.");
         let fix = "Set remote.log.storage.system.enable=true and the store's rsm.config.* properties on that broker, and \
                    restart it. Its replicas then return with their records.";
-        let finding = Finding::new(Kind::MissingRemoteStorage, &node.to_string(), problem);
+        let finding = Finding::new(Kind::MissingRemoteStorage, &node.to_string(), problem)
+            .summarized(format!("broker {lack}. {fix}"))
+            .detailed(json!({"broker": node, "topics": topics}));
         Some(finding.evidence(topics.iter().cloned()).fix(fix, &[]))
     });
     findings.collect()

@@ -3,7 +3,8 @@
 use super::Kind;
 use super::mirrors::mirror_of;
 use crate::finding::Finding;
-use crate::observation::{Blocker, Observation};
+use crate::observation::Observation;
+use crate::open_transaction::OpenTransaction;
 use crate::text::{age, count, duration};
 use std::collections::BTreeMap;
 
@@ -11,25 +12,29 @@ use std::collections::BTreeMap;
 const OPEN_MS_MIN: i64 = 30_000;
 
 pub(super) fn blocking(seen: &Observation) -> Vec<Finding> {
-    let mut by_producer: BTreeMap<(i64, bool), Vec<&Blocker>> = BTreeMap::new();
-    for blocker in &seen.blockers {
-        let transaction = blocker.transaction.as_ref();
-        let since_ms = transaction.map_or(blocker.last_written_ms, |open| open.started_ms);
-        if seen.now_ms.saturating_sub(since_ms) >= OPEN_MS_MIN {
-            let key = (blocker.producer_id, transaction.is_some());
+    let mut by_producer: BTreeMap<(i64, bool), Vec<&OpenTransaction>> = BTreeMap::new();
+    let by_partition = seen
+        .blockers
+        .chunk_by(|a, b| (&a.topic, a.partition) == (&b.topic, b.partition));
+    // A partition's last stable offset is the start of its first open transaction.
+    for blocker in by_partition.map(|open| &open[0]) {
+        if !blocker.is_unknown && seen.now_ms.saturating_sub(blocker.since().0) >= OPEN_MS_MIN {
+            let key = (
+                blocker.producer.producer_id,
+                blocker.coordinated().is_some(),
+            );
             by_producer.entry(key).or_default().push(blocker);
         }
     }
     let findings = by_producer.into_iter().map(|((producer_id, _), blockers)| {
         let partitions = blockers.iter().map(|blocker| {
-            let partition = seen.partition(&blocker.partition);
-            let end = partition.and_then(|partition| partition.ends.last().copied());
-            let ((topic, index), offset) = (&blocker.partition, blocker.offset);
-            let behind = count(end.unwrap_or(offset).saturating_sub(offset), "record");
-            format!("{topic}-{index}: the last stable offset stays at {offset}, {behind} before the end")
+            let (topic, index, offset) = (&blocker.topic, blocker.partition, blocker.producer.current_txn_start_offset);
+            let end = seen.partition(&(topic.clone(), index)).and_then(|partition| partition.ends.last());
+            let behind = end.map(|end| format!(", {} before the end", count(end.saturating_sub(offset), "record")));
+            format!("{topic}-{index}: the last stable offset stays at {offset}{}", behind.unwrap_or_default())
         });
-        let Some(open) = &blockers[0].transaction else {
-            if let Some(mirror) = mirror_of(seen, &blockers[0].partition.0) {
+        let Some(open) = blockers[0].coordinated() else {
+            if let Some(mirror) = mirror_of(seen, &blockers[0].topic) {
                 let problem = format!("A transaction of producer {producer_id} is open in the topics of mirror {mirror}.");
                 return Finding::new(Kind::BlockingTransaction, &producer_id.to_string(), problem)
                     .evidence(partitions)
@@ -45,7 +50,7 @@ pub(super) fn blocking(seen: &Observation) -> Vec<Finding> {
         Finding::new(Kind::BlockingTransaction, &open.id, problem)
             .evidence([format!(
                 "it has been open for {}, and times out after {}",
-                age(open.started_ms, seen.now_ms),
+                age(open.started.0, seen.now_ms),
                 duration(f64::from(open.timeout_ms) / 1e3),
             )])
             .evidence(partitions)

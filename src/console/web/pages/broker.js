@@ -153,7 +153,7 @@ function switchMaintenance(page, { brokers, health }, broker) {
   const { id, leaders, maintenance } = broker;
   const kept = immovable(broker);
   const other = brokers.find((known) => known.maintenance);
-  const isDegraded = health.total > 0 || brokers.some(({ state }) => state !== "up");
+  const isDegraded = health.topic_count > 0 || brokers.some(({ state }) => state !== "up");
   const verb = maintenance ? "End" : "Start";
   open(`${verb} the maintenance of broker ${id}`, verb, maintenance ? h("p", {}, "The broker leads its partitions again.") : [
     h("p", {}, `The broker leads ${plural(leaders, "partition")}. It hands ${count(leaders - broker.cannot_move.count)} to other replicas that are in sync, `

@@ -5,12 +5,14 @@ import { timeChart } from "../charts.js";
 import { h } from "../dom.js";
 import { eventCard, marksOf, pollWithEvents } from "../events.js";
 import { UNKNOWN, byteRate, bytes, count, dateTime, duration, plural, rate, runs, sum } from "../format.js";
-import { badge, banner, brokerLink, card, empty, header, link, meter, size, table, tiles, toggle, warnings, withCode } from "../widgets.js";
+import {
+  FINDING_TONES, badge, banner, brokerLink, card, empty, findingBanners, header, link, meter, size, table, tiles, toggle, warnings,
+} from "../widgets.js";
 
 /** @import {Point} from "../charts.js" */
 /** @import {Events} from "../events.js" */
 /** @import {Page} from "../main.js" */
-/** @import {Column} from "../widgets.js" */
+/** @import {Column, Finding} from "../widgets.js" */
 /**
  * @typedef {{path: string, online: boolean, total_bytes: number | null, free_bytes: number | null, log_bytes: number,
  *   bytes_per_day: number | null, full_at_ms: number | null, cordoned: boolean, replicas: number}} Disk
@@ -19,22 +21,29 @@ import { badge, banner, brokerLink, card, empty, header, link, meter, size, tabl
  *   connections: number | null, leaders: number, replicas: number, out_of_sync: number, disks: Disk[],
  *   io_backend: string | null, scrub: Scrub | null, cannot_move: {count: number, first: [string, number][]},
  *   maintenance: boolean | null, decommissioning: boolean | null}} Broker
- * @typedef {{problem: string, fix: string}} Imbalance
  * @typedef {{topic: string, internal: boolean, offline: number, below_min_isr: number, under_replicated: number,
  *   total: number, partitions: number[], out_of_sync: number[]}} Trouble
- * @typedef {{offline: number, under_replicated: number, below_min_isr: number, total: number, topics: Trouble[],
- *   topic_count: number}} Health
+ * @typedef {{offline: number, under_replicated: number, below_min_isr: number, topics: Trouble[], topic_count: number}} Health
  * @typedef {"records_in" | "bytes_in" | "bytes_out" | "bytes_received" | "bytes_sent"} Measure
  * @typedef {{broker: number} & Record<Measure, Point[]>} Throughput
  * @typedef {{id: string, now_ms: number, brokers: Broker[], topics: number, partitions: number, health: Health,
- *   throughput: Throughput[] | null, imbalances: Imbalance[], warnings: string[]}} Cluster
+ *   throughput: Throughput[] | null, findings: Finding[], warnings: string[]}} Cluster
  * @typedef {{id: number, role: string, log_end: string | null, lag: number | null, last_fetch_ms: number | null}} Replica
- * @typedef {{now_ms: number, leader: number, epoch: number, replicas: Replica[]}} Quorum
+ * @typedef {{findings: Finding[]} & ({leader: null} | {now_ms: number, leader: number, epoch: number, replicas: Replica[]})} Quorum
  */
 
 const WEEK_MS = 7 * 864e5;
-/** The doctor lists all. */
-const IMBALANCES_MAX = 4;
+/** @type {Record<string, string>} The cluster's badge, by the kind or the check of its worst finding, or else by its severity. */
+const STATES = {
+  no_active_controller: "No active controller",
+  offline: "Partitions offline",
+  hanging_transaction: "Hanging transaction",
+  maintenance: "A broker is in maintenance",
+  hot_partition: "Unbalanced",
+  critical: "Unhealthy",
+  degraded: "Degraded",
+  warning: "Needs attention",
+};
 
 /** @param {Page} page */
 export function cluster(page) {
@@ -71,25 +80,25 @@ export function cluster(page) {
  * @param {Events} events
  */
 function view(page, cluster, quorum, events) {
-  const { brokers, health, throughput, imbalances } = cluster;
+  const { brokers, health, throughput } = cluster;
   const down = brokers.filter((broker) => broker.state !== "up").length;
   const disks = brokers.flatMap((broker) => broker.disks.map((disk) => ({ broker: broker.id, ...disk })));
-  const isDegraded = down > 0 || health.total > 0 || disks.some((disk) => !disk.online);
   const isDenied = quorum instanceof ApiError && quorum.status === 403;
   const isDraining = (/** @type {Broker} */ broker) => broker.decommissioning || (broker.maintenance && broker.leaders > broker.cannot_move.count);
+  const voting = quorum instanceof Error ? undefined : quorum;
+  const rank = (/** @type {Finding} */ { severity }) => Object.keys(FINDING_TONES).indexOf(severity);
+  const findings = [...(voting?.findings ?? []), ...cluster.findings].sort((a, b) => rank(a) - rank(b));
+  const problems = findings.filter(({ severity }) => severity !== "note");
+  const [worst] = findings;
+  const state = !problems.length && brokers.some(isDraining) ? badge("info", "Draining a broker")
+    : worst ? badge(FINDING_TONES[worst.severity], STATES[worst.kind] ?? STATES[worst.check] ?? STATES[worst.severity])
+      : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
   // Without a controller, a dead leader keeps its partitions, so the metadata does not show them as offline.
-  const lacksController = quorum instanceof Error && !isDenied;
-  const state = lacksController || health.offline ? badge("bad", lacksController ? "No active controller" : "Partitions offline")
-    : isDegraded ? badge("warn", "Degraded")
-      : imbalances.length ? badge("warn", "Unbalanced")
-        : brokers.some(isDraining) ? badge("info", "Draining a broker")
-          : brokers.some((broker) => broker.maintenance) ? badge("info", "A broker is in maintenance")
-            : throughput ? badge("good", "Healthy") : badge("plain", "Only your topics");
+  const lacksController = voting?.leader === null;
   return [
     header("Cluster", { note: [state, h("code", {}, cluster.id)] }),
     warnings(cluster.warnings),
-    h("div", { class: "stack", "data-key": "imbalances" }, imbalances.slice(0, IMBALANCES_MAX).map(({ problem, fix }) =>
-      banner("warn", [h("b", {}, problem), " ", withCode(fix), fix.includes("cluster balance") && [" ", h("a", { href: "#/balancer" }, "See the plan")]].flat()))),
+    findingBanners(problems),
     tiles([
       { label: "Brokers up", value: `${brokers.length - down} of ${brokers.length}`, tone: down > 0 && "bad" },
       { label: "Topics", value: count(cluster.topics) },
@@ -100,8 +109,8 @@ function view(page, cluster, quorum, events) {
     ]),
     throughput ? throughputCharts(page, throughput, cluster.now_ms, events)
       : card("Throughput", null, empty("lock", "Not allowed", "Throughput, disks and the quorum need Describe on the cluster.")),
-    card("Brokers", null, h("div", { class: "compact" }, brokerTable(brokers, quorum instanceof Error ? undefined : quorum?.leader, cluster.now_ms))),
-    health.total > 0 && troubles(health),
+    card("Brokers", null, h("div", { class: "compact" }, brokerTable(brokers, voting?.leader ?? undefined, cluster.now_ms))),
+    health.topic_count > 0 && troubles(health),
     eventCard(page, events),
     disks.length > 0 && card("Disks", "Forecast from the write rate and retention", diskTable("Disks", disks, cluster.now_ms, [
       { title: "Broker", cell: (disk) => brokerLink(disk.broker) },
@@ -227,8 +236,9 @@ export function diskTable(label, disks, now, first) {
 
 /** @param {Quorum | Error} quorum */
 function quorumCard(quorum) {
-  if (quorum instanceof Error) {
-    return card("Metadata quorum", null, h("div", { class: "padded" }, banner("bad", `No controller responds. ${messageOf(quorum)}`)));
+  if (quorum instanceof Error || quorum.leader === null) {
+    const text = quorum instanceof Error ? `The quorum cannot be described. ${messageOf(quorum)}` : "No controller responds.";
+    return card("Metadata quorum", null, h("div", { class: "padded" }, banner("bad", text)));
   }
   const voters = quorum.replicas.filter(({ role }) => role !== "observer").length;
   const since = (/** @type {number | null} */ ms) => (ms === null ? UNKNOWN : `${duration(Math.max(quorum.now_ms - ms, 0))} ago`);

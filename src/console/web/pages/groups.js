@@ -6,12 +6,12 @@ import { deleteGroup, resetOffsets } from "../dialogs.js";
 import { h } from "../dom.js";
 import { eventCard, marksOf, pollWithEvents, rebalanceCard } from "../events.js";
 import { UNKNOWN, compact, count, duration, runs } from "../format.js";
-import { badge, button, card, client, empty, filter, header, link, pagedTable, paging, table, tiles, warnings } from "../widgets.js";
+import { badge, button, card, client, empty, filter, findingBanners, header, link, pagedTable, paging, table, tiles, warnings } from "../widgets.js";
 
 /** @import {Point} from "../charts.js" */
 /** @import {ClusterEvent, Events, Rebalance} from "../events.js" */
 /** @import {Page} from "../main.js" */
-/** @import {Selection} from "../widgets.js" */
+/** @import {Finding, Selection} from "../widgets.js" */
 /**
  * @typedef {{id: string, state: string, kind: string, coordinator: number, lag: number | null, known_lag: number | null, lags: Point[],
  *   topics: string[]}} Common
@@ -23,7 +23,7 @@ import { badge, button, card, client, empty, filter, header, link, pagedTable, p
  * @typedef {{id: string, instance_id: string | null, client_id: string, host: string,
  *   assignment: Record<string, number[]>, tasks: Record<"active" | "standby", Record<string, number[]>> | null}} Member
  * @typedef {Common & {now_ms: number, assignor: string | null, members: Member[], table: Selection<Partition>,
- *   rebalances: Rebalance[] | null, lag_seconds: Point[], warnings: string[]}} Group
+ *   rebalances: Rebalance[] | null, lag_seconds: Point[], findings: Finding[], warnings: string[]}} Group
  */
 
 /**
@@ -120,6 +120,7 @@ function group(page, group, events) {
       actions: page.viewer.writable && [button("Delete group", () => deleteGroup(id, members.length), { class: "bad" }), button("Reset offsets", reset)],
     }),
     warnings([...group.warnings, ...[...deadLetterErrors].map((error) => `Dead letters cannot be written: ${error}`)]),
+    findingBanners(group.findings),
     tiles([
       { label: "Lag", value: totalLag(group), detail: "records" },
       { label: "Time lag", value: duration(lagMs), detail: "oldest unread record" },
