@@ -295,9 +295,9 @@ fn node_that_is_meant_for_a_cluster_founds_none_without_quorum_settings() {
     Broker::start(&home, &[setting]).stop();
 }
 
-/// Serves `point/data`, with `disk` mounted at `point` if `is_mounted`.
-fn serve_on_disk(home: &Directory, is_mounted: bool) -> Command {
-    let serve = command(&home.path().join("point/data"), &[]);
+/// Serves `data`, with `disk` mounted at `point` if `is_mounted`.
+fn serve_on_disk(home: &Directory, data: &str, is_mounted: bool) -> Command {
+    let serve = command(&home.path().join(data), &[]);
     let script = match is_mounted {
         true => "mount --bind disk point && exec \"$@\"",
         false => "exec \"$@\"",
@@ -318,9 +318,11 @@ fn node_does_not_start_while_the_disk_of_its_data_is_not_mounted() {
     for path in [&disk, &point] {
         fs::create_dir(path).unwrap();
     }
-    let start = |is_mounted| Broker::run(&home, serve_on_disk(&home, is_mounted)).stop();
-    let refusal = || {
-        let broker = Broker::spawn(&home, serve_on_disk(&home, false));
+    std::os::unix::fs::symlink(&point, home.path().join("link")).unwrap();
+    let data = "point/data";
+    let start = |is_mounted| Broker::run(&home, serve_on_disk(&home, data, is_mounted)).stop();
+    let refusal = |data| {
+        let broker = Broker::spawn(&home, serve_on_disk(&home, data, false));
         let said = until(|| broker.said(), |it| it.contains("is not mounted"));
         assert_eq!(broker.ended().code(), Some(1));
         said
@@ -328,14 +330,16 @@ fn node_does_not_start_while_the_disk_of_its_data_is_not_mounted() {
     // The cluster of this first start stays beneath the mount point.
     start(false);
     start(true);
-    refusal();
+    refusal(data);
     fs::remove_dir_all(point.join("data")).unwrap();
-    refusal();
+    for spelling in [data, "link/data", "disk/../point/data"] {
+        refusal(spelling);
+    }
     assert!(!point.join("data").exists());
 
     fs::remove_dir_all(disk.join("data")).unwrap();
     start(true);
-    let said = refusal();
+    let said = refusal(data);
     let (_, note) = said.trim_end().rsplit_once("remove ").unwrap();
     fs::remove_file(note).unwrap();
     start(false);

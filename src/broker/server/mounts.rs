@@ -64,19 +64,16 @@ impl Location {
 
     /// Whether this is what lies beneath the mount point of `earlier`. A sandbox may stop mounting a directory onto itself.
     fn is_beneath(&self, earlier: &Location) -> bool {
-        self.directory == earlier.directory
-            && self.mount_point != earlier.mount_point
+        self.mount_point != earlier.mount_point
             && earlier.mount_point.starts_with(&self.mount_point)
             && self.inode != earlier.inode
+            && resolve(&self.directory) == resolve(&earlier.directory)
     }
 
-    /// The note of a file system that is missing here, and its content.
+    /// The note of a file system that is missing here, and its content. It may spell the directory differently.
     fn missing_disk(&self, folders: &[PathBuf]) -> Option<(PathBuf, Location)> {
-        let mut notes = folders.iter().map(|folder| self.note_in(folder));
-        notes.find_map(|note| {
-            let earlier = Location::read(&note).filter(|it| self.is_beneath(it))?;
-            Some((note, earlier))
-        })
+        let mut all = folders.iter().flat_map(|folder| notes(folder));
+        all.find(|(_, earlier)| self.is_beneath(earlier))
     }
 
     /// The root file system is never missing, and nothing lasts on a temporary one.
@@ -204,12 +201,19 @@ fn write_note(folder: &Path, location: &Location) -> io::Result<File> {
     Ok(lock)
 }
 
+/// The notes in a folder, each with its content.
+fn notes(folder: &Path) -> impl Iterator<Item = (PathBuf, Location)> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|it| it == EXTENSION))
+        .filter_map(|note| Location::read(&note).map(|noted| (note, noted)))
+}
+
 /// Removes the notes of directories that were deleted from a file system that is mounted.
 fn prune(folder: &Path, mount_point: &Path) {
-    let notes = fs::read_dir(folder).into_iter().flatten().flatten();
-    for note in notes.map(|entry| entry.path()) {
-        if note.extension().is_some_and(|it| it == EXTENSION)
-            && let Some(noted) = Location::read(&note).filter(|it| it.mount_point == mount_point)
+    for (note, noted) in notes(folder) {
+        if noted.mount_point == mount_point
             && fs::symlink_metadata(noted.directory)
                 .is_err_and(|error| error.kind() == ErrorKind::NotFound)
         {
