@@ -101,9 +101,10 @@ pub fn place_replicas(
     let mut pairs: SortedMap<(usize, usize), u32> = SortedMap::new();
     let is_busy = |it: &Candidate<'_>| it.before.leaders >= FEW_LEADERSHIPS;
     let has_choice = replicas < candidates.len();
+    let number = image.topic_count() + request.topics;
     // A topic's last leaders get the followers that are left, so the order of the leaders changes from topic to topic.
     let rotation = match has_choice && candidates.iter().all(is_busy) {
-        true => image.topic_count() + request.topics,
+        true => number,
         false => 0,
     };
     let mut placed = Vec::with_capacity(partitions);
@@ -146,6 +147,10 @@ pub fn place_replicas(
         let ids = chosen.iter().map(|at| candidates[*at].broker.id);
         placed.push(ids.collect());
     }
+    // Many topics have most of their traffic in the partition with the same number, so they begin at different brokers. Steps
+    // of the golden ratio fall into no cycle with the number of partitions, or with the rotation above.
+    let fraction = (number as u32).wrapping_mul(0x9e37_79b9);
+    placed.rotate_left(((u64::from(fraction) * partitions as u64) >> 32) as usize);
     Ok(placed)
 }
 
@@ -280,6 +285,22 @@ mod tests {
         assert_eq!(together, assignments(1));
         let leaders = counts(together.iter().map(|replicas| NodeId(replicas[0])));
         assert!(leaders.values().all(|count| *count == 120), "{leaders:?}");
+    }
+
+    #[test]
+    fn first_partitions_of_equal_topics_have_different_leaders() {
+        let image = cluster(&[("a", false); 3]);
+        for (partitions, replicas) in [(3, 3), (6, 3), (3, 2), (12, 1)] {
+            let mut request = Placed::default();
+            let first_leaders = (0..90).map(|_| {
+                let placed =
+                    super::place_replicas(&image, &request, partitions, replicas).expect("placed");
+                request.add(&placed);
+                placed[0][0]
+            });
+            let leaders = counts(first_leaders);
+            assert!(leaders.values().all(|count| *count < 40), "{leaders:?}");
+        }
     }
 
     #[test]
