@@ -231,9 +231,11 @@ impl Topics {
         }
     }
 
-    /// The settings that a topic is to have, as far as this cluster accepts them.
-    fn settings_of(&self, link: &Link, topic: &str) -> Settings {
+    /// The settings that a topic with that replication factor is to have, as far as this cluster accepts them.
+    fn settings_of(&self, link: &Link, topic: &str, factor: usize) -> Settings {
         let mut settings = settings::wanted(&link.definition, self.wanted.get(topic));
+        let of_source = link.source.topics.get(topic).map_or(factor, replicas);
+        settings::leave_spare_replica(&link.definition, &mut settings, of_source, factor);
         settings.retain(|key, value| {
             self.refused
                 .get(&(topic.to_owned(), key.clone()))
@@ -265,7 +267,8 @@ impl Topics {
             let configs = Vec::from_iter(pending.iter().map(|topic| {
                 let mut settings = settings::unlimited(&topic.name);
                 if uses_source_settings {
-                    settings.extend(self.settings_of(link, &topic.name));
+                    let factor = replication_factor(link, topic, default_factor);
+                    settings.extend(self.settings_of(link, &topic.name, factor as usize));
                 }
                 settings.extend(membership(link, topic));
                 settings.insert(mirror_topic::SINCE_MS.into(), wall_ms().to_string());
@@ -349,7 +352,9 @@ impl Topics {
     }
 
     fn update_settings(&mut self, link: &mut Link, topic: &MirrorTopic) -> Result<()> {
-        let (name, mut settings) = (&topic.name, self.settings_of(link, &topic.name));
+        let name = &topic.name;
+        let factor = link.local.topics.get(name).map_or(usize::MAX, replicas);
+        let mut settings = self.settings_of(link, name, factor);
         settings.retain(|key, value| topic.settings.get(key) != Some(value));
         if DELETING.iter().any(|key| settings.contains_key(*key)) {
             let effective = link.local.call(|admin| {

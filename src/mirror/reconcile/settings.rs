@@ -76,6 +76,24 @@ pub fn wanted(definition: &MirrorDefinition, source: Option<&Described>) -> Sett
     settings
 }
 
+/// Lowers the source's `min.insync.replicas` for a copy with fewer replicas, so that it too can lose a broker. Acknowledged
+/// records stay on two brokers.
+pub fn leave_spare_replica(
+    definition: &MirrorDefinition,
+    settings: &mut Settings,
+    source: usize,
+    copy: usize,
+) {
+    const KEY: &str = "min.insync.replicas";
+    if copy < source
+        && !definition.topic_configs.contains_key(KEY)
+        && let Some(value) = settings.get_mut(KEY)
+        && let Ok(minimum) = value.parse::<usize>()
+    {
+        *value = minimum.min(copy.max(3) - 1).to_string();
+    }
+}
+
 /// What a new topic has in place of this cluster's defaults.
 pub fn unlimited(topic: &str) -> Settings {
     let is_registry = InternalTopic::named(topic) == Some(InternalTopic::Schemas);

@@ -6,6 +6,7 @@ use crate::delete_records::{delete, earliest};
 use crate::erased_segments::{PROMPTLY, stored};
 use crate::members::until;
 use crate::records::{batch, large, values};
+use crate::three::Three;
 use std::fs;
 
 impl Site {
@@ -118,6 +119,22 @@ fn durability_settings_follow_unless_they_are_the_weakest() {
     }
     assert_eq!(copy.setting("unclean.leader.election.enable"), "false");
     assert_eq!(copy.setting("flush.ms"), "7000");
+}
+
+#[test]
+fn copy_with_fewer_replicas_lowers_min_insync_replicas_to_no_less_than_two() {
+    let (source, copy) = (Three::start(&[]), Site::start(&[]));
+    source
+        .run("topics create t -p 1 -r 3 -c min.insync.replicas=3", "")
+        .ok();
+    let port = source.broker(1).port();
+    copy.run(&format!(
+        "mirror create site --source 127.0.0.1:{port} --topics t"
+    ))
+    .ok();
+    copy.topic("t");
+    copy.run("mirror promote site --wait 30s").ok();
+    assert_eq!(copy.setting("min.insync.replicas"), "2");
 }
 
 #[test]
