@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// Short enough to get through a list of bootstrap servers while a user waits.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A listener of another security protocol closes a connection at once. A broker that takes longer than this has accepted the
+/// request and given up on it, as it does if no controller answers.
+const REFUSAL_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A response that owns its frame.
 pub struct Reply {
@@ -144,7 +147,8 @@ impl Connection {
 
     /// Like [`Connection::receive`], with `timeout` in place of the configured one.
     pub fn receive_within(&mut self, timeout: Duration) -> Result<Reply> {
-        let deadline_ns = now_ns() + nanoseconds(timeout);
+        let start_ns = now_ns();
+        let deadline_ns = start_ns + nanoseconds(timeout);
         loop {
             if let Some(Response {
                 api,
@@ -159,8 +163,14 @@ impl Connection {
                 });
             }
             self.read(deadline_ns).map_err(|mut error| {
-                if let Error::Timeout { limit, .. } = &mut error {
-                    *limit = timeout;
+                match &mut error {
+                    Error::Timeout { limit, .. } => *limit = timeout,
+                    Error::Closed {
+                        may_be_security, ..
+                    } => {
+                        *may_be_security &= now_ns() - start_ns < nanoseconds(REFUSAL_TIME_MAX);
+                    }
+                    _ => {}
                 }
                 error
             })?;

@@ -893,6 +893,39 @@ fn what_is_not_a_broker_is_named_so() {
 }
 
 #[test]
+fn security_protocol_is_not_blamed_if_the_broker_gives_up_on_the_first_request() {
+    use std::io::Read;
+    use std::net::{TcpListener, TcpStream};
+    let frame = |mut stream: &TcpStream| {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).unwrap();
+        let mut body = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut body).unwrap();
+        [&length[..], &body].concat()
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let mut broker = TcpStream::connect(("127.0.0.1", shared().port())).unwrap();
+    // It relays ApiVersions, and then acts as a broker that waits for its controller in vain.
+    let server = std::thread::spawn(move || {
+        let (mut client, _) = listener.accept().unwrap();
+        broker.write_all(&frame(&client)).unwrap();
+        client.write_all(&frame(&broker)).unwrap();
+        frame(&client);
+        std::thread::sleep(std::time::Duration::from_secs(7));
+    });
+    let said = run(&format!(
+        "acls add --allow a --operation read --topic t -b {address}"
+    ))
+    .failed(1);
+    server.join().unwrap();
+    assert!(
+        said.contains("closed the connection at CreateAcls; its log says why"),
+        "{said}"
+    );
+}
+
+#[test]
 fn blank_lines_between_records_with_headers_are_skipped() {
     run("topics create cli-blank -p 1").ok();
     run_with(
