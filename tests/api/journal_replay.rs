@@ -241,7 +241,7 @@ fn staging_journal_bytes(directory: &Directory) -> Option<u64> {
 }
 
 #[test]
-fn removed_journal_is_reported() {
+fn removed_journal_is_reported_unless_a_broker_runs() {
     let without = |parts: &[&str]| {
         let (directory, _) = killed_with_staged_records();
         for path in parts
@@ -261,6 +261,10 @@ fn removed_journal_is_reported() {
         assert!(ran.err.contains(warning), "{ran:?}");
     }
     let directory = without(&[staging]);
+    let brokers_lock = millstream::sys::Files.lock(&directory.data().join(millstream::shard::LOCK));
+    let ran = log(&["verify"], &directory.data());
+    assert!(!ran.err.contains(warning), "{ran:?}");
+    drop(brokers_lock.unwrap());
     let broker = Broker::start(&directory, SETTINGS);
     until(|| broker.said(), |it| it.contains(warning));
 

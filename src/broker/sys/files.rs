@@ -20,6 +20,14 @@ use std::sync::Arc;
 /// Records and secrets are for the broker's user and its group, whatever the umask allows.
 const FILE_MODE: u32 = 0o640;
 const DIRECTORY_MODE: u32 = 0o770;
+/// Of a whole file.
+const WRITE_LOCK: libc::flock = libc::flock {
+    l_type: libc::F_WRLCK as i16,
+    l_whence: libc::SEEK_SET as i16,
+    l_start: 0,
+    l_len: 0,
+    l_pid: 0,
+};
 
 /// The file system of this machine. A file closes on a `reaper` thread, because the last close of
 /// an unlinked segment frees its pages for tens of milliseconds; a locked file closes, and so
@@ -28,6 +36,15 @@ const DIRECTORY_MODE: u32 = 0o770;
 pub struct Files;
 
 impl Files {
+    /// Whether a process is known to hold the lock of this file. Asking takes no lock, so it cannot hinder a broker's start.
+    #[must_use]
+    pub fn is_locked(path: &Path) -> bool {
+        let mut lock = WRITE_LOCK;
+        open_descriptor(path, OFlag::O_RDONLY)
+            .is_ok_and(|it| fcntl(&it, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok())
+            && lock.l_type != libc::F_UNLCK as i16
+    }
+
     /// The user who owns the files that this process creates.
     pub(crate) fn owner() -> u32 {
         // SAFETY: the call has no arguments, and cannot fail.
@@ -213,14 +230,7 @@ impl Disk for Files {
 
     fn lock(&self, path: &Path) -> Result<File> {
         let descriptor = open_descriptor(path, OFlag::O_RDWR | OFlag::O_CREAT)?;
-        let whole = libc::flock {
-            l_type: libc::F_WRLCK as i16,
-            l_whence: libc::SEEK_SET as i16,
-            l_start: 0,
-            l_len: 0,
-            l_pid: 0,
-        };
-        match fcntl(&descriptor, FcntlArg::F_OFD_SETLK(&whole)) {
+        match fcntl(&descriptor, FcntlArg::F_OFD_SETLK(&WRITE_LOCK)) {
             Ok(_) => Ok(File::new(descriptor.into_raw_fd(), Arc::new(CloseAtOnce))),
             // Another open file description, of this or another process, holds a lock on it;
             // fcntl(2) allows either errno for that.

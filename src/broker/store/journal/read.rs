@@ -40,8 +40,10 @@ pub struct Journaled {
     pub unreadable: Vec<String>,
     /// The journals with entries whose ledger is missing or damaged. A replay may quarantine truncated records of those.
     pub without_ledger: Vec<PathBuf>,
-    /// Of journals that are torn or corrupt, or seem to have been removed.
+    /// Of journals that are torn or corrupt.
     pub warnings: Vec<String>,
+    /// The warning of journals that seem to have been removed. It means nothing while a broker creates and removes them.
+    pub missing: Option<String>,
 }
 
 /// Reads the journals of a log directory. Takes no lock and changes nothing. Holds only the bytes that the segments lack.
@@ -88,9 +90,7 @@ pub fn read_journals(disk: &dyn Disk, log_dir: &Path) -> Result<Journaled> {
     journaled.unwritten = segments
         .filter_map(|(path, it)| it.into_unwritten(path))
         .collect();
-    journaled
-        .warnings
-        .extend(catalog.missing_journal_warning(disk, &listing));
+    journaled.missing = catalog.missing_journal_warning(disk, &listing);
     Ok(journaled)
 }
 

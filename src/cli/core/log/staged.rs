@@ -4,6 +4,7 @@ use super::batches::Batches;
 use crate::failure::{Failure, warn};
 use millstream::internal::{Unwritten, read_journals};
 use millstream::metadata::MetaProperties;
+use millstream::shard::LOCK;
 use millstream::sys::Files;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -76,7 +77,8 @@ impl Staged {
                 result => break result?,
             }
         };
-        for warning in found.warnings {
+        let missing = (found.missing).filter(|_| !Files::is_locked(&log_dir.join(LOCK)));
+        for warning in found.warnings.into_iter().chain(missing) {
             warn(warning);
         }
         self.unreadable.extend(
