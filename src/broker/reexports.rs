@@ -62,14 +62,15 @@ pub mod metadata {
         REQUEST_PERCENTAGE, Refusal, Refused, ReplayError, Resource, Scram, SettingsCheck,
         Snapshot, SnapshotRules, Snapshots, State, TOPIC_NAME_BYTES_MAX, Topic, TopicDefaults,
         UNASSIGNED_DIRECTORY, USER, UpgradeType, VoterNode, abort_transaction,
-        allocate_producer_ids, alter_client_quotas, alter_configs, assign_directories, bootstrap,
-        bootstrap_features, bootstrap_for, change_partitions, check_assignment, check_bootstrap,
-        check_directories, check_state, check_topic_name, client_quota, coordinating_partition,
-        cordon_directories, create_topics, delete_topics, describe_client_quotas, encode_batch,
-        encode_control_batch, grow_topics, is_left_of_snapshot, leader_change, leftover_quotas,
-        parse_snapshot_name, put_batches, read_bootstrap, register_broker, registered_endpoints,
-        registered_features, registration_change, snapshot_name, snapshot_records, start, stop,
-        supported_features, topic_id, unregister_broker, update_features, write_bootstrap,
+        allocate_producer_ids, alter_client_quotas, alter_configs, announced_acks,
+        assign_directories, bootstrap, bootstrap_features, bootstrap_for, change_partitions,
+        check_assignment, check_bootstrap, check_directories, check_state, check_topic_name,
+        client_quota, coordinating_partition, cordon_directories, create_topics, delete_topics,
+        describe_client_quotas, encode_batch, encode_control_batch, grow_topics,
+        is_left_of_snapshot, leader_change, leftover_quotas, parse_snapshot_name, put_batches,
+        read_bootstrap, register_broker, registered_endpoints, registered_features,
+        registration_change, snapshot_name, snapshot_records, start, stop, supported_features,
+        topic_id, unregister_broker, update_features, write_bootstrap,
     };
 
     /// What each `metadata.version` allows.
