@@ -208,7 +208,8 @@ pub(crate) struct Settings {
     pub(crate) payload_lines: bool,
 
     /// Splits --payload-file into values at this text, which may have the escapes \t \n \r \0 \\ and \xNN.
-    #[arg(long, value_name = "TEXT", value_parser = delimiter, allow_hyphen_values = true, conflicts_with = "payload_lines", help_heading = RECORDS)]
+    #[arg(long, value_name = "TEXT", value_parser = delimiter, allow_hyphen_values = true)]
+    #[arg(conflicts_with = "payload_lines", help_heading = RECORDS)]
     pub(crate) payload_delimiter: Option<Box<[u8]>>,
 
     /// Where a record carries its due time and sequence number [default: header with --payload-file or values below
