@@ -97,7 +97,11 @@ def make_cluster(directory: Path, binary: Path | None) -> Cluster:
     """Without a binary, the brokers are Kafka's."""
     cluster = Cluster(directory, 0, ["millstream" if binary else "kafka"] * 3, **SETTINGS)
     for node in cluster.brokers:
-        node.binary = binary
+        if binary:
+            node.binary = binary
+        else:
+            # On a busy machine, Kafka's many threads would leave almost no CPU time to Millstream's two shards.
+            node.before = ["nice", "-n", "5"]
     return cluster
 
 
