@@ -4,8 +4,10 @@ use crate::broker::{Broker, Directory, Topic};
 use crate::client::{FETCH, fetch_request};
 use crate::command_line::Ran;
 use crate::delete_records::{delete, earliest};
+use crate::disks::flip;
 use crate::members::until;
 use crate::records::{batch, batch_in, large, seen, sequenced, values};
+use crate::three::Three;
 use crate::transactor::Transactor;
 use millstream::batch::Codec;
 use millstream::wire::{ErrorCode, FetchRequest};
@@ -158,4 +160,45 @@ fn large_segment_is_not_copied_again_at_once_nor_shortly_before_it_expires() {
     await_cleaner(&broker, "witness");
     assert_eq!(stored(&broker, &purged), all[1..]);
     assert_eq!(stored(&broker, &expiring), all);
+}
+
+#[test]
+fn corrupt_batch_is_repaired_from_a_replica_that_has_erased_part_of_it() {
+    let mut three = Three::start(&PROMPTLY);
+    let topic = three.topic_on("t", &[2, 3]);
+    three.client(2).append(&topic, 0, batch(&["a", "b", "c"]));
+    let segment = first_segment(three.broker(3), &topic);
+    three.take(3).stop();
+    flip(&segment, segment.metadata().unwrap().len() - 2, 1);
+    erase(three.broker(2), &topic, 2, &[2]);
+    three.start_broker(3);
+    let intact = fs::read(first_segment(three.broker(2), &topic)).unwrap();
+    until(
+        || fs::read(&segment).ok(),
+        |file| file.as_ref() == Some(&intact),
+    );
+}
+
+#[test]
+fn damage_among_deleted_records_does_not_stop_the_erasure_of_later_segments() {
+    let directory = Directory::new();
+    let broker = Broker::start(&directory, &PROMPTLY);
+    let topic = broker.topic("t", 1);
+    let deleted = batch(&["a"]);
+    broker.client().append(&topic, 0, deleted.clone());
+    broker.client().append(&topic, 0, batch(&["b"]));
+    let segment = first_segment(&broker, &topic);
+    broker.stop();
+    flip(&segment, deleted.len() as u64 - 2, 1);
+    let broker = Broker::start(&directory, &PROMPTLY);
+    let mut client = broker.client();
+    assert_eq!(delete(&mut client, &topic, 1).0, ErrorCode::NONE);
+    until(|| broker.said(), |log| log.contains("it is not compacted"));
+    assert_eq!(client.append(&topic, 0, batch(&["c", "d"])), 2);
+    assert_eq!(delete(&mut client, &topic, 3).0, ErrorCode::NONE);
+    let next = segment.with_file_name("00000000000000000002.log");
+    until(
+        || values(&fs::read(&next).unwrap()),
+        |stored| stored == &["d"],
+    );
 }

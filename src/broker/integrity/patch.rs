@@ -68,10 +68,11 @@ impl Integrity<'_> {
             .map(fill)
     }
 
-    /// Whether a corrupt range may be replaced with batches of another size (`store::splice`).
+    /// Whether a corrupt range may be replaced with batches of another size (`store::splice`). Replicas differ in size where
+    /// they have compacted, and where they have erased part of a batch.
     fn may_splice(self, range: &Corruption) -> bool {
         let mut in_segment = self.corruptions().filter(|it| it.segment == range.segment);
-        self.log.config().compact
+        (self.log.config().compact || range.offsets.start < self.log.log_start())
             && in_segment.next() == Some(range)
             && in_segment.next().is_none()
             && range.segment < self.log.active_segment().base
@@ -99,10 +100,20 @@ impl Integrity<'_> {
     }
 
     /// The length of the batches at the start of `records` that replace a range which the other replica has compacted
-    /// differently. It is 0 if compaction has left nothing of the range there.
+    /// or erased differently. It is 0 if compaction has left nothing of the range there.
     pub(crate) fn splice(self, range: &Corruption, records: &[u8]) -> Option<usize> {
-        covering(range.offsets.clone(), records, self.log.epochs())
-            .filter(|_| self.may_splice(range))
+        let (offsets, epochs) = (&range.offsets, self.log.epochs());
+        if !self.may_splice(range) {
+            return None;
+        }
+        if self.log.config().compact {
+            return covering(offsets.clone(), records, epochs);
+        }
+        // Only deleted records may be missing.
+        let first = Header::find(records)?.base_offset;
+        let (length, next) = filling(first..offsets.end, records, epochs, false)?;
+        ((offsets.start..=self.log.log_start()).contains(&first) && next == offsets.end)
+            .then_some(length)
     }
 }
 

@@ -291,8 +291,8 @@ impl Cleaning {
             .map(|transit| &transit.held)
     }
 
-    /// Lifts the bar, if this segment was its cause.
-    pub(super) fn segment_repaired(&mut self, segment: Offset) {
+    /// Lifts the bar, if this segment was its cause. It has been repaired or deleted.
+    pub(super) fn lift_bar(&mut self, segment: Offset) {
         if matches!(self.state, State::Barred) && self.uncleanable_segment == Some(segment) {
             self.uncleanable_segment = None;
             self.state = State::Idle;

@@ -18,7 +18,7 @@ impl Store {
 
     /// Lets compaction resume, if damage in that segment has stopped it.
     pub(crate) fn segment_repaired(&mut self, segment: Offset) {
-        self.cleaning.segment_repaired(segment);
+        self.cleaning.lift_bar(segment);
     }
 
     /// Has compaction read the keys from that offset on again. Returns whether it had passed it.

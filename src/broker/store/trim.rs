@@ -184,6 +184,7 @@ impl Store {
             };
             assert_eq!(segment.base, base, "the oldest segment goes first");
             self.closed.remove(base);
+            self.cleaning.lift_bar(base);
             self.durability.segment_deleted(next);
             self.removed.push(base);
         }

@@ -1,8 +1,8 @@
 //! Erasure: the segment that holds the log start offset is rewritten without the records before that offset.
 //!
 //! The segment keeps its base offset, so it looks as if it were compacted. Its transaction markers and its `.txnindex` stay,
-//! because the producer snapshot at its base may list their transactions. Nothing changes from the log start offset on, so
-//! replicas go on having the same bytes there.
+//! because the producer snapshot at its base may list their transactions. The batches after the one that holds the log start
+//! offset do not change.
 
 use super::cleaner::{Fate, whole};
 use super::plan::{CompactionPlan, CompactionSource};

@@ -262,7 +262,7 @@ pub(super) fn review_leadership(
     is_obstacle.then_some(Step::HandOver { slot })
 }
 
-/// Begins to replace a corrupt range with what another replica has of it, if that replica has compacted it differently.
+/// Begins to replace a corrupt range with what another replica has of it, if that replica has compacted or erased it differently.
 fn splice(
     partitions: &mut Partitions,
     now: Now,
@@ -282,7 +282,8 @@ fn splice(
     };
     // The source may have removed tombstones or markers that this log has not applied yet.
     let age_ms = now.wall.0.saturating_sub(segment.modified.0);
-    if age_ms >= partition.config.delete_retention_ms
+    if partition.config.cleanup_policy.compact
+        && age_ms >= partition.config.delete_retention_ms
         && corruption.offsets.end > store.log().cleaned()
     {
         return;
