@@ -306,3 +306,17 @@ fn the_last_broker_to_stop_leads_again_with_what_it_has_acknowledged_alone() {
     three.start_broker(2);
     until(|| values(&three.log(3, &topic)), |it| *it == ["alone"]);
 }
+
+#[test]
+fn an_eligible_replica_succeeds_a_stopped_leader_whose_records_are_all_committed() {
+    let mut three = Three::start(&["replica.lag.time.max.ms=3600000", "min.insync.replicas=2"]);
+    let topic = three.topic_on("t", &[2, 3]);
+    acknowledge_alone(&three, &topic);
+    three.broker(3).resume();
+    three.client(2).append(&topic, 0, batch(&["committed"]));
+    three.take(3).stop();
+    three.take(2).stop();
+    three.start_broker(3);
+    three.wait_for_leader(&topic, 3);
+    assert_eq!(values(&three.log(3, &topic)), ["alone", "committed"]);
+}

@@ -11,7 +11,8 @@
 //! - One announcement or review is under way at a time. Requests wait for it, so a controller that has asked for a
 //!   handover sees the withdrawal before the topic is announced again.
 //! - From the beginning of a controlled shutdown on, nothing is permitted. The broker asks for successors only when its
-//!   followers have caught up, or have had the time after which they are out of sync.
+//!   followers have caught up, or have had the time after which they are out of sync. That heartbeat withdraws the committed
+//!   topics, whose eligible leader replicas may then succeed it.
 //!
 //! The first invariant does not hold under a controller that records no announcements, where they would protect nothing.
 //!
@@ -265,7 +266,19 @@ impl AcksAnnouncer {
         match &self.stage {
             _ if self.topics.is_empty() => return true,
             Stage::Reviewing(round) if round.missing > 0 => {}
-            Stage::Reviewing(round) if round.is_drained(installed) => return true,
+            Stage::Reviewing(round) if round.kind == Review::Departure => {
+                if round.is_complete(installed) {
+                    self.topics.retain(|topic| round.needed.contains(topic));
+                }
+                self.announce();
+                return true;
+            }
+            Stage::Reviewing(round) if round.is_drained(installed) && installed.is_quorum_down => {
+                return true;
+            }
+            Stage::Reviewing(round) if round.is_drained(installed) => {
+                self.begin_round(now_us, (Review::Departure, 1), installed, out);
+            }
             Stage::Reviewing(round) if now_us < round.next_us => {}
             _ => self.begin_round(now_us, (Review::Shutdown, 1), installed, out),
         }

@@ -29,6 +29,8 @@ pub(crate) enum Review {
     Handover,
     /// Like a handover, but only those whose records a follower can still fetch.
     Shutdown,
+    /// Like a handover, once a shutdown has no follower left to wait for.
+    Departure,
 }
 
 /// The time until which no controller replaces this broker as the leader of an announced topic. Shard 0 sets it, and all shards

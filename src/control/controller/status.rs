@@ -108,14 +108,19 @@ impl ActiveController {
         let status = self.statuses.get_mut(&node).map(|(status, _)| status);
         let status = status.filter(|status| status.broker_epoch == epoch);
         let (acks, is_stalled) = status.map_or((None, false), |it| (it.acks.take(), it.is_stalled));
-        let broker = self.state.image.broker(node).cloned();
-        let stays_fenced = is_stalled && broker.as_ref().is_some_and(|it| it.fenced);
+        let broker = self.state.image.broker(node);
+        let stays_fenced = is_stalled && broker.is_some_and(|it| it.fenced);
+        let record = broker
+            .zip(acks)
+            .and_then(|(broker, acks)| announcement_record(&self.state.image, broker, &acks));
         let request = BrokerHeartbeatRequest {
             want_fence: request.want_fence || stays_fenced,
+            // The election of its successors has to see what it withdraws, so it follows the next heartbeat.
+            want_shut_down: request.want_shut_down && record.is_none(),
             ..request.clone()
         };
         let mut decision = self.heartbeat_with_logs(now, config, &request);
-        let (Ok(response), Some(broker)) = (&decision.outcome, broker) else {
+        let Ok(response) = &decision.outcome else {
             return decision;
         };
         match is_stalled {
@@ -125,7 +130,6 @@ impl ActiveController {
         if !response.is_fenced && !is_stalled {
             self.leader_moves.note_heartbeat(node, now);
         }
-        let record = acks.and_then(|it| announcement_record(&self.state.image, &broker, &it));
         decision.records.extend(record);
         decision
     }

@@ -127,12 +127,13 @@ impl Elections {
                     restarted: &self.restarted,
                     is_empty: ledger.is_empty(key),
                     keeps_elr,
-                    loses_leader_of_acks: before.isr.iter().any(|node| {
-                        !after.isr.contains(node)
-                            && [&ledger.image, next]
-                                .iter()
-                                .any(|image| needs_handover(image, *node, topic.id))
-                    }),
+                    loses_leader_of_acks: before.leader_epoch != after.leader_epoch
+                        && before.isr.iter().any(|node| {
+                            !after.isr.contains(node)
+                                && [&ledger.image, next]
+                                    .iter()
+                                    .any(|image| needs_handover(image, *node, topic.id))
+                        }),
                 };
                 history.is_exhausted |= change.exhausts_candidates();
                 if before == after {
@@ -273,7 +274,7 @@ struct Change<'a> {
     is_empty: bool,
     /// The ELR feature is enabled before and after.
     keeps_elr: bool,
-    /// A broker that serves `acks=1` leaves the ISR. If it led, the ELR lacks records that it has acknowledged.
+    /// The leader changes, and a broker that serves `acks=1` leaves the ISR. If it led, the ELR lacks records that it has acknowledged.
     loses_leader_of_acks: bool,
 }
 

@@ -131,7 +131,7 @@ impl Partitions {
             let is_uncommitted = partition.has_uncommitted_acks();
             let is_needed = match kind {
                 Review::Idle => is_uncommitted || partition.leader_acks.appended_end.is_some(),
-                Review::Handover => is_uncommitted,
+                Review::Handover | Review::Departure => is_uncommitted,
                 Review::Shutdown => {
                     let end = partition.acknowledged_end();
                     is_uncommitted
