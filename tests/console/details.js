@@ -77,6 +77,17 @@ test("a failover's mark on a chart names its cause first", async () => {
   await page.unrouteAll({ behavior: "wait" });
 });
 
+test("a page that waits for the cluster says that its figures are out of date", async () => {
+  await tab.open("cluster");
+  const { promise: answered, resolve: answer } = Promise.withResolvers();
+  await page.route("**/api/cluster", (route) => answered.then(() => route.continue()));
+  const notice = page.getByText("The cluster answers slowly. The figures below are out of date.");
+  await notice.waitFor({ timeout: 60e3 });
+  answer();
+  await notice.waitFor({ state: "detached" });
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 test("the history of a dead broker does not blame the user's rights", async () => {
   await kill(brokers[2].process);
   await eventually(async () => {

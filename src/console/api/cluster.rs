@@ -37,6 +37,10 @@ pub fn overview(context: &Context, _: &[u8]) -> Result<Output> {
     snapshot.load_diagnostics(&mut pool, diagnostics.keys().copied());
     let status = view.client.status_with(view.uncoordinated_transactions());
     let running = read_traffic(context, &view, diagnostics.keys().copied());
+    // A broker that has answered the first request may have failed since, and the findings must agree with its row.
+    for (node, failure) in view.failures() {
+        view.snapshot.log_dirs.insert(node, Err(failure));
+    }
 
     let snapshot = &view.snapshot;
     let (marks, counts) = (present(snapshot.marks.as_ref()), snapshot.replica_counts());

@@ -367,6 +367,11 @@ impl BrokerPool<'_> {
         lock(&self.unreachable).contains_key(&node)
     }
 
+    /// Why each of the unreachable brokers is so.
+    pub fn failures(&self) -> Vec<(i32, Error)> {
+        Vec::from_iter(lock(&self.unreachable).clone())
+    }
+
     pub fn warn(&self, warning: String) {
         lock(&self.warnings).insert(warning);
     }

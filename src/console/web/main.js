@@ -113,6 +113,7 @@ export class Page {
   poll(load, pauseMs = 3000) {
     let attempt = new AbortController();
     let timer = 0;
+    let staleTimer = 0;
     const run = async () => {
       const signal = AbortSignal.any([this.signal, attempt.signal]);
       if (signal.aborted) return;
@@ -120,6 +121,8 @@ export class Page {
       if (!document.hidden || !this.#hasContent) await load(signal).catch((error) => signal.aborted || this.fail(error));
       if (signal.aborted) return;
       this.#outlet.ariaBusy = "false";
+      clearTimeout(staleTimer);
+      staleTimer = setTimeout(() => this.signal.aborted || this.#markStale("warn", "The cluster answers slowly."), pauseMs + 10e3);
       // A slow cluster is asked less often.
       timer = setTimeout(run, Math.max(pauseMs, Math.min(3 * (performance.now() - started), 15e3)));
     };
@@ -132,14 +135,24 @@ export class Page {
     run();
   }
 
+  /**
+   * The banner stays until the page is drawn again.
+   * @param {"warn" | "bad"} tone
+   * @param {string} cause
+   */
+  #markStale(tone, cause) {
+    if (!this.#hasContent || this.#outlet.querySelector("[data-key=stale]")) return;
+    this.#outlet.prepend(h("div", { "data-key": "stale" }, banner(tone, `${cause} The figures below are out of date.`)));
+  }
+
   /** @param {unknown} error */
   fail(error) {
     const status = error instanceof ApiError ? error.status : 0;
     if (status === 401) {
       start();
     } else if (this.#hasContent && status !== 403 && status !== 404) {
-      const stale = banner("bad", `${messageOf(error)} The figures below are out of date.`);
-      if (!this.#outlet.querySelector("[data-key=stale]")) this.#outlet.prepend(h("div", { "data-key": "stale" }, stale));
+      this.#outlet.querySelector("[data-key=stale]")?.remove();
+      this.#markStale("bad", messageOf(error));
     } else {
       const title = { 403: "Not allowed", 404: "Not found" }[status] ?? "Not available";
       this.#hasContent = false;
