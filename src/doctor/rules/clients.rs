@@ -38,7 +38,7 @@ pub(super) fn unreachable_brokers(seen: &Observation) -> Vec<Finding> {
             ),
             false => (
                 format!("Broker {node} cannot be reached from here at its advertised address {address}."),
-                "If the broker is running, set its advertised.listeners to an address by which clients reach it.",
+                "If the broker has stopped or hangs, restart it. If it is running, set its advertised.listeners to an address by which clients reach it.",
             ),
         };
         let settings = if broker.has_closed() { CONNECTION_LIMITS } else { ADVERTISED_LISTENERS };

@@ -92,7 +92,7 @@ kinds! {
     /// A member has exceeded `max.poll.interval.ms`. `doctor` also reports this if consumers have twice left the group
     /// and rejoined, although they did not restart\*
     MaxPollInterval "max_poll_interval" MaxPollInterval Warning "group" [Doctor];
-    /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and the group does not commit.
+    /// A group's lag is over 5 seconds and growing, or the lag is over 2 minutes and its members do not commit.
     /// `doctor` sees growth only if its sampling interval (`-i`) is more than twice as long as the group's commit
     /// interval
     GrowingLag "growing_lag" GrowingLag Warning "group" [Doctor];
