@@ -274,7 +274,8 @@ struct Change<'a> {
     is_empty: bool,
     /// The ELR feature is enabled before and after.
     keeps_elr: bool,
-    /// The leader changes, and a broker that serves `acks=1` leaves the ISR. If it led, the ELR lacks records that it has acknowledged.
+    /// The leader changes, and a broker that serves `acks=1` leaves the ISR. If it led, the ELR lacks records that it has
+    /// acknowledged.
     loses_leader_of_acks: bool,
 }
 

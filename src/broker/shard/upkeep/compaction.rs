@@ -1,6 +1,6 @@
 //! Compaction: which log comes next, and how fast it goes. The rules are the log's, the files' work is the
-//! store's. Erasures come first, then the dirtiest log. Concurrent passes share the broker's [`CleanerResources`], for which shards queue.
-//! Their number follows the backlog, and one shard may run them all.
+//! store's. Erasures come first, then the dirtiest log. Concurrent passes share the broker's [`CleanerResources`], for which
+//! shards queue. Their number follows the backlog, and one shard may run them all.
 //!
 //! A partition whose groups are being loaded swaps no segments meanwhile: what the loader has read so far
 //! and what it reads next must be of one log. A tombstone that goes between the two would leave it with
