@@ -92,6 +92,17 @@ impl Log {
             && tail.is_past_its_time(&self.config, record_time, now)
     }
 
+    /// Whether the log has records, and its newest is at least so old. One that was written after `now` shows that the clock has
+    /// gone back, so it may have any age.
+    pub(crate) fn may_be_older_than(&self, ms: i64, now: Timestamp) -> bool {
+        let newest = self.segments().rfind(|segment| segment.size > 0);
+        let is_old = newest.is_some_and(|segment| {
+            let written = segment.largest_timestamp().min(segment.modified);
+            !(0..ms).contains(&now.0.saturating_sub(written.0))
+        });
+        is_old && self.log_start < self.log_end
+    }
+
     /// What is to be expected, where old segments are deleted by these rules, or else by none.
     pub fn outlook(&self, rules: Option<&RetentionRules>, now: Timestamp) -> Outlook {
         let rate = self.bytes_per_second(now);

@@ -192,18 +192,8 @@ impl Store {
         now: Now,
     ) -> bool {
         !self.was_caught_up_within(delete_retention_ms, now)
-            && self.is_older_than(delete_retention_ms, now)
+            && self.log.may_be_older_than(delete_retention_ms, now.wall)
             && skips_offsets(records, self.log.next_offset())
-    }
-
-    /// Whether the log has records, and its newest is at least so old.
-    pub(crate) fn is_older_than(&self, ms: i64, now: Now) -> bool {
-        let newest = self.log.segments().rfind(|segment| segment.size > 0);
-        let is_old = newest.is_some_and(|segment| {
-            let written = segment.largest_timestamp().min(segment.modified);
-            now.wall.0.saturating_sub(written.0) >= ms
-        });
-        is_old && self.log.log_start() < self.log.log_end()
     }
 }
 

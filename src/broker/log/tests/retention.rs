@@ -25,6 +25,17 @@ fn ten_days() -> (Store, i64) {
 }
 
 #[test]
+fn a_log_may_be_old_if_the_clock_is_behind_its_newest_record() {
+    let (store, _) = ten_days();
+    let may_be_old = |days: i64| {
+        store
+            .log
+            .may_be_older_than(2 * DAY, Timestamp(NOW.0 + days * DAY))
+    };
+    assert_eq!([-2, -1, 0, 1].map(may_be_old), [true, false, false, true]);
+}
+
+#[test]
 fn segments_go_while_the_log_without_them_has_its_size() {
     let (store, size) = ten_days();
     let from = |bytes| store.log.retained_from(&rules(bytes, -1), NOW);

@@ -313,7 +313,8 @@ fn may_pass_gaps(partition: &Partition, now: Now) -> bool {
     config.cleanup_policy.compact
         && !partition
             .store
-            .is_older_than(config.delete_retention_ms, now)
+            .log()
+            .may_be_older_than(config.delete_retention_ms, now.wall)
 }
 
 impl Repairer<'_> {

@@ -96,7 +96,11 @@ impl ReplicaView<'_> {
     ) -> bool {
         self.partitions.by_id(id).is_some_and(|partition| {
             let retention_ms = partition.config.delete_retention_ms;
-            safe_for_ms >= retention_ms && partition.store.is_older_than(retention_ms, now)
+            safe_for_ms >= retention_ms
+                && partition
+                    .store
+                    .log()
+                    .may_be_older_than(retention_ms, now.wall)
         })
     }
 }
