@@ -6,6 +6,8 @@ use crate::command_line::run_at;
 use crate::create_acls::AUTHORIZER;
 use crate::members::until;
 use crate::sasl::{PASSWORD, PLAIN_MODULE, Secured, wait_until};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use millstream_auth::BasicAuth;
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
@@ -367,7 +369,7 @@ fn console_never_presents_the_brokers_certificate() {
 }
 
 #[test]
-fn csv_export_guards_only_the_beginning_of_a_cell() {
+fn csv_export_guards_the_beginning_of_a_cell_and_encodes_a_hidden_formula() {
     let directory = Directory::new();
     let broker = Broker::start(&directory, &["num.shards=1"]);
     let texts = [
@@ -391,8 +393,11 @@ fn csv_export_guards_only_the_beginning_of_a_cell() {
     let file = piece["text"].as_str().unwrap();
     for text in texts {
         let guard = if text == "=1" { "'" } else { "" };
-        let cell = format!("\"{guard}{}\"", text.replace('"', "\"\""));
-        let cells = format!("{cell},\"text\",{cell},\"text\"");
+        let cell = match text {
+            "a;=1;b" | "a\n=1" | "a\r＝1" => format!("\"{}\",\"base64\"", STANDARD.encode(text)),
+            _ => format!("\"{guard}{}\",\"text\"", text.replace('"', "\"\"")),
+        };
+        let cells = format!("{cell},{cell}");
         assert!(file.contains(&cells), "{cells} in {file}");
     }
     assert!(file.contains(r#"""a\u003b=1\u003bb"""#), "{file}");
