@@ -93,7 +93,8 @@ fn mirrored_topics_are_spread() {
 
 #[test]
 fn doctor_names_the_command_that_spreads_piled_up_leaders() {
-    let three = Three::start(&[]);
+    // The machine's disk may be fuller than the balancer's limit.
+    let three = Three::start(&["millstream.balancer.disk.max.percent=100"]);
     let piled = names("piled");
     for name in &piled {
         three.topic_on(name, &[1, 2, 3]);
